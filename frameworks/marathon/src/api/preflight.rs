@@ -73,7 +73,10 @@ pub(super) struct AgentState {
 impl AgentState {
     /// Reads an agent from `/slaves`; none if it isn't there.
     fn read(answer: &Value, id: &AgentId) -> Option<AgentState> {
-        let agent = answer["slaves"].as_array()?.iter().find(|agent| agent["id"] == id.as_str())?;
+        AgentState::from_entry(answer["slaves"].as_array()?.iter().find(|agent| agent["id"] == id.as_str())?)
+    }
+
+    pub(super) fn from_entry(agent: &Value) -> Option<AgentState> {
         let used = read_resources([&agent["used_resources_full"]]).allocated_to(None);
         let mut free = read_resources([&agent["unreserved_resources_full"]]);
         free.subtract_up_to(&used);
@@ -96,7 +99,7 @@ impl AgentState {
     }
 
     /// Why an instance with a volume here would get no successor, once it is stopped.
-    fn refusal(&self, is_low_on_disk: bool, frees_roots: bool) -> Option<String> {
+    pub(super) fn refusal(&self, is_low_on_disk: bool, frees_roots: bool) -> Option<String> {
         let host = &self.host;
         if self.is_deactivated {
             return Some(format!("its agent on {host} is deactivated or drained; reactivate it first"));
@@ -310,7 +313,7 @@ impl Api {
             if obstacle.is_none() && kills_first(target) {
                 obstacle = match view.bound_agents(id, goal, target) {
                     Ok(agents) => {
-                        self.first_refusal(view, agents, target.spec.recreates_roots(&goal.spec)).await
+                        self.first_refusal(view, id, agents, target.spec.recreates_roots(&goal.spec)).await
                     }
                     Err(why) => Some(why.to_string()),
                 };
@@ -347,20 +350,19 @@ impl Api {
         after.start_obstacle(request.now, id)
     }
 
-    /// Why the first of these agents that takes no new instance refuses it; `None` also if the master doesn't answer.
+    /// Why the first of these agents that takes no instance of an app refuses it; `None` also if the master doesn't answer.
     async fn first_refusal(
         &self,
         view: &View,
+        app: &PathId,
         agents: BTreeSet<AgentId>,
         frees_roots: bool,
     ) -> Option<String> {
         for id in agents {
-            if let Some(why) = self
-                .fetch_agent(&id)
-                .await
-                .ok()?
-                .and_then(|agent| agent.refusal(view.is_low_on_disk(&id), frees_roots))
-            {
+            let Some(mut agent) = self.fetch_agent(&id).await.ok()? else { continue };
+            agent.is_deactivated &= !view.may_return_to(app, &id);
+
+            if let Some(why) = agent.refusal(view.is_low_on_disk(&id), frees_roots) {
                 return Some(why);
             }
         }

@@ -60,7 +60,17 @@ impl State {
         }
     }
 
-    /// The number of agents for an app that has an instance on each. Lost and drained agents don't count.
+    /// Forgets deactivated agents until their next offer, apart from those to which a replica is about to return.
+    pub(super) fn on_deactivated(&mut self, agents: &[AgentId]) {
+        for agent in agents {
+            if !self.replicas.holds_on(agent).any(|replica| replica.may_return) {
+                self.on_agent_lost(agent);
+            }
+        }
+    }
+
+    /// The number of agents for an app that has an instance on each. Lost and drained agents don't count, nor do deactivated
+    /// ones without an instance.
     pub(super) fn matching_agents(&self, now: Moment, app: &PathId, goal: &Goal) -> u32 {
         let fits = |last: &LastOffer| last.unfit(now, &self.settings, &goal.spec).is_none();
         let instances = counted_instances(&self.instances, app).map(|(_, instance)| instance);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::{DeploymentId, InstanceId, PathId, Version};
+use model::AgentId;
 use model::history::Author;
 use model::image_pull::{ImageInfo, PullResponse};
 use model::listeners::Listeners;
@@ -40,6 +41,8 @@ pub enum CheckEvent {
     ListenersFailed(InstanceId, String),
     /// The quotas of roles, as the master reports them while instances wait.
     Quotas(Arc<Quotas>),
+    /// The agents that the master lists as deactivated, while an app on all agents waits.
+    Deactivated(Vec<AgentId>),
     /// The master's response to an order to pull an image.
     Pull(Box<PullOrder>, PullResponse),
     /// The image that an instance runs, for a tag without a digest.

@@ -208,6 +208,7 @@ impl State {
                 self.quotas = quotas;
                 self.dirty.extend(self.pending.keys().cloned());
             }
+            Event::Check(CheckEvent::Deactivated(agents)) => self.on_deactivated(&agents),
             Event::Check(CheckEvent::Resolved(order, image)) => self.on_resolved(&order, *image, out),
             Event::Check(CheckEvent::Pull(order, response)) => {
                 self.on_pull_response(now, &order, response, out);

@@ -6,6 +6,7 @@
 mod checker;
 mod claims;
 mod config;
+mod deactivated_agents;
 pub(crate) mod digests;
 mod effects;
 mod flags;
@@ -104,6 +105,7 @@ impl Service for MarathonService {
             declared: Default::default(),
         });
         parts.spawn(claims.clone().run());
+        parts.spawn(deactivated_agents::run(event_loop.clone(), master.clone()));
         parts.spawn(digests::run(event_loop.clone(), master.clone()));
         parts.spawn(listeners::run(event_loop.clone(), master.clone()));
         parts.spawn(pulls::run(event_loop.clone(), master.clone()));

@@ -1,7 +1,7 @@
 //! Tests how apps use the known agents: one instance on each, an even spread, warnings.
 
 use marathon::api::json::Embed;
-use marathon::logic::{Effect, Event, InstanceId, PathId};
+use marathon::logic::{CheckEvent, Effect, Event, InstanceId, PathId};
 use model::{AgentId, TaskState};
 use serde_json::{Value, json};
 
@@ -50,6 +50,20 @@ fn app_on_all_agents_tracks_agent_changes() {
     );
     assert!(kills(&scheduler.report(&ids[0], TaskState::Running)).is_empty());
     assert_eq!(shown(&scheduler), json!(4));
+}
+
+#[test]
+fn new_app_on_all_agents_does_not_wait_for_a_deactivated_one() {
+    let mut scheduler = Scheduler::new();
+    scheduler.offer(&[PLENTY; 2]);
+    scheduler.put("/log", json!({"cmd": "run", "instances": "all"}));
+    let first = scheduler.offer(&[PLENTY]).remove(0);
+    scheduler.report(&first.id, TaskState::Running);
+    assert!(scheduler.is_deploying());
+
+    scheduler.step(Event::Check(CheckEvent::Deactivated(vec![AgentId::new("a1")])));
+    assert!(!scheduler.is_deploying());
+    assert_eq!(scheduler.offer(&[PLENTY; 2]).len(), 1, "it is active again");
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use api::PathId;
 use model::problems::{Problem, ProblemKind, Subject};
 use model::replicas::{AgentStanding, ReplicaRecord, ReplicaState};
-use model::{Moment, Resources};
+use model::{AgentId, Moment, Resources};
 use sdk::explanation::{Explanation, ExplanationRow};
 
 use super::explanation::{MAX_INSTANCES, instances, with_table};
@@ -75,6 +75,11 @@ pub(super) fn describe_holds<'a>(
 }
 
 impl View {
+    /// Whether a closed agent would take back an app's replicas.
+    pub fn may_return_to(&self, id: &PathId, agent: &AgentId) -> bool {
+        self.replicas.records_of(id).any(|known| known.state.record.agent == *agent && known.state.may_return)
+    }
+
     /// Explains that an update waits for room, or that all `waiting` instances wait for their absent or full agents.
     pub(super) fn explain_replicas(&self, id: &PathId, spec: &Spec, waiting: u32) -> Option<Explanation> {
         let waits = instances(waiting, "waits", "wait");
