@@ -9,6 +9,8 @@
 //!    ▼               ──▶ an error or --dry_run ends here, and no workload has changed
 //!   confirm          asks before volumes are destroyed
 //!    ▼
+//!   broken::find     notes the services that don't work, and that the plan doesn't change
+//!    ▼
 //!   release::review  marks the release of an earlier `compose up -d` as good, if the stack works
 //!    ▼
 //!   Begin            records the apply in the stack's history
@@ -27,10 +29,13 @@
 //! ```
 //!
 //! A failure after `Begin` undoes nothing, except with `--rollback`. Each step can be repeated, so the same command resumes.
+//! A service that was [broken](super::logic::broken) before fails the command only after the last step.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
+use std::time::Instant;
 
+use anyhow::bail;
 use clap::{ArgMatches, Command};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, Invocation, block_on, failed, usage};
@@ -47,9 +52,9 @@ use super::logic::services::ServiceSelection;
 pub use super::logic::single_run::Decisive;
 pub use super::logic::target::Wait;
 use super::planning;
-use super::read::files;
+use super::read::{broken, files};
 use super::rollout::record::Lease;
-use super::rollout::{prebuilt, release, secrets, teardown};
+use super::rollout::{Outcome, prebuilt, release, secrets, teardown};
 use super::{Clients, PlanFlags, RunFlags, ServerFlags, rollback, rollout, with_timeout};
 
 model::flags! {
@@ -142,10 +147,11 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
         let lease = Lease::new(&clients.master, name).map_err(failed)?;
         let work = async {
             with_timeout(timeout, lease.acquire(force_unlock)).await?;
-            let (plan, mut facts) = Box::pin(planning::plan(&clients, &source, &options)).await?;
+            let (mut plan, mut facts) = Box::pin(planning::plan(&clients, &source, &options)).await?;
             // A closed pipe must not end the command with success before anything is applied.
             let _ = print::text(&plan.describe());
             teardown::confirm(&plan.removal, is_confirmed).await?;
+            plan.broken = Box::pin(broken::find(&clients, &plan, &mut facts)).await?;
 
             // Without changes, a rollout that waits judges the running release itself.
             let baseline = if rolls_back || plan.has_changes() || wait != Wait::Works {
@@ -153,16 +159,21 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
             } else {
                 None
             };
-            let begin = |settings| StackChange::Begin { origin: plan.origin.clone(), settings };
-            lease.update(begin(plan.settings.clone())).await?;
+            lease
+                .update(StackChange::Begin { origin: plan.origin.clone(), settings: plan.settings.clone() })
+                .await?;
 
+            plan.broken.deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
             let changes = async {
                 let outcome = if rolls_back {
                     rollout::run_strictly(&clients, &plan, rerun).await?
                 } else {
                     rollout::run(&clients, &plan, wait, rerun).await?
                 };
-                Box::pin(remove_unused(&clients, &plan, &facts, options.prune)).await?;
+                // A withheld service may still need what the files no longer have.
+                if outcome.shortfall.withheld.is_empty() {
+                    Box::pin(remove_unused(&clients, &plan, &facts, options.prune)).await?;
+                }
                 Ok(outcome)
             };
             let outcome = match with_timeout(timeout, Box::pin(changes)).await {
@@ -179,29 +190,48 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
                 }
             };
 
-            let settings = super::logic::kept_images::after_apply(&plan);
-            if settings != plan.settings {
-                lease.update(begin(settings)).await?;
-            }
-
-            let has_changed = plan.has_changes() || plan.is_resumed || outcome.has_started;
-            let unchanged = if has_changed { None } else { Some(&facts.snapshot) };
-            Box::pin(release::keep(&clients, &lease, &plan, outcome, unchanged)).await;
-            if let Some(project) = source.project()
+            if outcome.shortfall.withheld.is_empty()
+                && let Some(project) = source.project()
                 && let Err(error) = prebuilt::mark_deployed(project, &options)
             {
                 super::warn(format_args!(
                     "the next `up` may deploy the last `compose build` again: {error:#}"
                 ));
             }
-            Box::pin(super::rollout::outdated_secrets::note(&clients, &plan.stack)).await;
-
-            let message = if has_changed { "applied" } else { "up to date" };
-            let _ = print::line(&format!("{name}: {message}"));
-            Ok(StackChange::Finish { is_success: true, message: message.to_owned() })
+            Box::pin(conclude(&clients, &lease, &plan, &facts, &outcome)).await
         };
         lease.guard(Box::pin(work)).await.map_err(failed)
     })
+}
+
+/// Records what a rollout has left, and returns the result for the stack's history. Fails if a service still does.
+async fn conclude(
+    clients: &Clients,
+    lease: &Lease<'_>,
+    plan: &Plan,
+    facts: &Facts,
+    outcome: &Outcome,
+) -> anyhow::Result<StackChange> {
+    let shortfall = &outcome.shortfall;
+    let is_complete = shortfall.withheld.is_empty();
+    let settings = super::logic::kept_images::after_apply(plan);
+    if is_complete && settings != plan.settings {
+        lease.update(StackChange::Begin { origin: plan.origin.clone(), settings }).await?;
+    }
+
+    let has_changed = plan.has_changes() || plan.is_resumed || outcome.has_started;
+    let unchanged = if has_changed { None } else { Some(&facts.snapshot) };
+    if !shortfall.is_total(plan) {
+        Box::pin(release::keep(clients, lease, plan, outcome, unchanged)).await;
+    }
+    Box::pin(super::rollout::outdated_secrets::note(clients, &plan.stack)).await;
+
+    if let Some(error) = shortfall.describe(plan, shortfall.result(plan)) {
+        bail!(error);
+    }
+    let message = if has_changed { "applied" } else { "up to date" };
+    let _ = print::line(&format!("{}: {message}", plan.stack.name));
+    Ok(StackChange::Finish { is_success: true, message: message.to_owned() })
 }
 
 /// Carries out the removals of a plan, and deletes unused copies of mounted files.

@@ -3,10 +3,11 @@
 //! The release takes the place of the files, and passes through the steps of [`apply`](super::apply) with `--prune`. Its
 //! number is stored in the stack's settings, so the same command resumes a rollback that has not succeeded.
 
+use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail};
 use clap::{Arg, ArgMatches, Command};
@@ -20,6 +21,7 @@ use model::releases::ReleaseSummary;
 use model::stacks::{StackChange, StackRecord, StackSettings};
 
 use super::arguments::{self, args};
+use super::logic::broken::Broken;
 use super::logic::in_place;
 use super::logic::options::Options;
 use super::logic::plan::{self, Plan};
@@ -29,7 +31,7 @@ use super::logic::snapshot::Snapshot;
 use super::logic::source::Source;
 use super::logic::target::Wait;
 use super::read::release::{fetch_record, require_artifacts};
-use super::read::{files, origin, siblings};
+use super::read::{broken, files, origin, siblings};
 use super::rollout::record::Lease;
 use super::rollout::{self, Outcome, release, teardown};
 use super::{Clients, RESUME_HINT, ServerFlags, planning, with_timeout};
@@ -100,14 +102,27 @@ pub(crate) fn execute(flags: &Flags, matches: &ArgMatches, project: &compose::Op
 
         let work = async {
             with_timeout(timeout, lease.acquire(force_unlock)).await?;
-            let rollback = Box::pin(Rollback::choose(&clients, &lease, name, requested)).await?;
+            let mut rollback = Box::pin(Rollback::choose(&clients, &lease, name, requested)).await?;
             if requested.is_none() && rollback.undoes && std::io::stdin().is_terminal() {
                 let number = rollback.restored.summary.number;
                 print::note(format_args!("{name}: {}", rollback.alternative));
                 teardown::ask(&format!("Undo the last rollback, and deploy release {number} again?")).await?;
             }
 
-            let message = with_timeout(timeout, Box::pin(rollback.run(&clients, &lease))).await?;
+            // A release that stays is only checked, so each of its failures counts.
+            if !rollback.stays {
+                let failing = Box::pin(broken::failing(&clients, &rollback.plan)).await?;
+                rollback.excuse(&failing);
+                rollback.plan.broken.deadline =
+                    timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+            }
+
+            let (message, outcome) = with_timeout(timeout, Box::pin(rollback.run(&clients, &lease))).await?;
+            if let Some(error) = outcome.shortfall.describe(&rollback.plan, &message) {
+                // After a failure in the history, the next rollback would resume this one.
+                lease.finish(true, &message).await;
+                bail!("{error}\ntepui: {name}: {}", rollback.further_back);
+            }
             let _ = print::line(&format!("{name}: {message}\n{name}: {}", rollback.further_back));
             Ok(StackChange::Finish { is_success: true, message })
         };
@@ -303,6 +318,11 @@ impl Rollback {
         })
     }
 
+    /// Lets the `failing` apps that the rollback doesn't change go on failing.
+    fn excuse(&mut self, failing: &BTreeSet<String>) {
+        self.plan.broken = Broken::new(&self.plan, failing, &Snapshot::default(), true);
+    }
+
     /// The release, a line for each change, and what stays as it is.
     fn describe(&self) -> String {
         let name = &self.plan.stack.name;
@@ -329,7 +349,7 @@ impl Rollback {
     }
 
     /// Performs the rollback, and returns the result for the stack's history.
-    async fn run(&self, clients: &Clients, lease: &Lease<'_>) -> anyhow::Result<String> {
+    async fn run(&self, clients: &Clients, lease: &Lease<'_>) -> anyhow::Result<(String, Outcome)> {
         let Rollback { restored, plan, stays, further_back, .. } = self;
         let number = restored.summary.number;
         // A closed pipe must not end the command with success before anything is changed.
@@ -348,7 +368,7 @@ impl Rollback {
         let outcome = match changes.await {
             Err(error) if *stays => {
                 // With a release in this entry, the next rollback doesn't take it for a failed apply.
-                Box::pin(release::keep_restored(lease, restored, Outcome::default())).await;
+                Box::pin(release::keep_restored(lease, restored, &Outcome::default())).await;
                 bail!("release {number} still runs, but fails: {error:#}\ntepui: {further_back}");
             }
             result => result.with_context(|| format!("the rollback to release {number} has failed"))?,
@@ -356,9 +376,9 @@ impl Rollback {
 
         let settings = StackSettings { separation: plan.separation.result, ..plan.settings.clone() };
         lease.update(StackChange::Begin { origin: restored.final_origin(), settings }).await?;
-        Box::pin(release::keep_restored(lease, restored, outcome)).await;
+        Box::pin(release::keep_restored(lease, restored, &outcome)).await;
         let verb = if *stays { "still runs" } else { "rolled back to" };
-        Ok(format!("{verb} release {number}"))
+        Ok((format!("{verb} release {number}"), outcome))
     }
 }
 
@@ -448,10 +468,12 @@ async fn return_to_last_good(
 
     let mut rollback = Box::pin(Rollback::plan(clients, lease, restored, &current)).await?;
     rollback.plan.passwords.add_all(&failed_plan.passwords);
+    rollback.excuse(&failed_plan.broken.excused);
+    rollback.plan.broken.limits_wait = true;
     lease.record_failure(cause).await?;
     let result = Box::pin(rollback.run(clients, lease)).await;
     let is_success = result.is_ok();
-    let message = result.unwrap_or_else(|error| format!("{error:#}"));
+    let message = result.map_or_else(|error| format!("{error:#}"), |(message, _)| message);
     lease.finish(is_success, &message).await;
     Ok(format!("{message}\ntepui: {name}: {}", rollback.further_back))
 }

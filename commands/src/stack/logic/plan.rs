@@ -15,6 +15,7 @@ use model::stacks::{Origin, StackSettings};
 use model::volumes::VolumeRecord;
 use serde_json::Value;
 
+use super::broken::Broken;
 use super::default_route::NewClaim;
 use super::placement::PlacedVolume;
 use super::project_files::FileChanges;
@@ -100,6 +101,10 @@ pub(crate) struct Plan {
     pub former_kinds: Vec<Key>,
     /// The ids of the objects that the command isn't about.
     pub skipped: BTreeSet<String>,
+    /// By the id of a Compose service, the ids of those that it requires. Definitions don't tell that of jobs.
+    pub dependencies: BTreeMap<String, BTreeSet<String>>,
+    /// It is read after the planning, which may take minutes.
+    pub broken: Broken,
     /// The indexes of the apps and pods with [unrecognized](super::unrecognized) instances.
     pub unrecognized: Vec<usize>,
     /// The roles of one-shot jobs, and of the apps and pods that get a new one.

@@ -112,6 +112,12 @@ impl ServiceSelection {
                 continue;
             }
 
+            let required = project.services[name]
+                .map("depends_on")
+                .filter(|(_, dependency)| dependency.get("required").is_none() || dependency.flag("required"))
+                .filter_map(|(other, _)| Some(plan.stack.objects[*indexes.get(other)?].id.clone()));
+            plan.dependencies.insert(object.id.clone(), required.collect());
+
             let other_kind = other_kind(&plan.stack, name, index);
             if snapshot.objects.get(&other_kind).and_then(Deployed::owner) == Some(&plan.stack.name) {
                 plan.former_kinds.push(other_kind);

@@ -1,7 +1,7 @@
 //! Says whether an app works. Deploys, releases, `tepui app` and `tepui migrate` differ only in what they demand, and in
 //! the evidence that they collect.
 
-use client::App;
+use client::{App, StackStatus};
 
 use super::requests::Requests;
 use crate::app::status::failed_check;
@@ -56,6 +56,15 @@ impl Evidence {
             requests: Requests::Unremarkable,
         }
     }
+}
+
+/// Removes from each app the deployments that go on only for other apps. An empty token means that Marathon doesn't tell.
+pub(crate) fn without_finished_deployments(mut status: StackStatus) -> StackStatus {
+    let StackStatus { apps, unfinished, token } = &mut status;
+    for app in apps.iter_mut().filter(|app| !token.is_empty() && !unfinished.contains(&app.id)) {
+        app.deployments.clear();
+    }
+    status
 }
 
 pub(crate) fn judge(app: &App, demand: Demand, evidence: &Evidence) -> Verdict {

@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod agents;
+pub(crate) mod broken;
 pub(crate) mod capacity;
 mod docker_mounts;
 pub(crate) mod dry_run;
@@ -13,6 +14,7 @@ pub(crate) mod image_lookup;
 pub(crate) mod images;
 mod in_place;
 pub(crate) mod origin;
+pub(crate) mod outages;
 pub(crate) mod outdated_files;
 pub(crate) mod probes;
 pub(crate) mod project_files;

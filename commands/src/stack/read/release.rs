@@ -17,12 +17,13 @@ use super::dry_run;
 use super::evidence::judge_all;
 use super::feed::Feed;
 use super::image_lookup::{insist, resolve_all};
+use crate::stack::logic::broken;
 use crate::stack::logic::plan::Plan;
 use crate::stack::logic::release::baseline::{self, Baseline};
 use crate::stack::logic::release::lost::{self, Artifacts};
 use crate::stack::logic::release::{Current, Release, Restored, choice};
 use crate::stack::logic::snapshot::Snapshot;
-use crate::stack::logic::verdict::Verdict;
+use crate::stack::logic::verdict::{Verdict, without_finished_deployments};
 use crate::stack::{Clients, Findings, warn};
 use crate::volume::named::Records;
 
@@ -59,6 +60,23 @@ impl Current {
             Box::pin(dry_run::compare(clients, &restored.stack, &self.snapshot, &mut findings)).await?;
         Ok(findings.errors.is_empty() && changes.iter().all(Vec::is_empty))
     }
+
+    /// The services that no deploy since this release has [broken](broken::spared_since).
+    pub async fn spared_since(
+        &self,
+        clients: &Clients,
+        restored: &Restored,
+    ) -> anyhow::Result<BTreeSet<String>> {
+        let mut findings = Findings::default();
+        let changes =
+            Box::pin(dry_run::compare(clients, &restored.stack, &self.snapshot, &mut findings)).await?;
+
+        let unchanged = restored.stack.objects.iter().zip(changes).filter(|(object, changes)| {
+            findings.errors.is_empty() && changes.is_empty() && self.snapshot.find(object).is_some()
+        });
+        let unchanged = unchanged.map(|(object, _)| object.id.clone()).collect();
+        Ok(broken::spared_since(&restored.release, unchanged, &self.record))
+    }
 }
 
 /// Describes what the stack of a plan runs in `snapshot`.
@@ -77,12 +95,13 @@ pub(crate) async fn capture(clients: &Clients, plan: &Plan, snapshot: &Snapshot)
     Ok(Release::capture(plan, snapshot, &shown))
 }
 
-/// Whether all apps that a release has started are seen to work. Prints what is unknown.
+/// Whether all apps that a release has started are seen to work, except the excused ones. Prints what is unknown.
 pub(crate) async fn is_working(clients: &Clients, name: &str, release: &Release) -> anyhow::Result<bool> {
     let started = release.objects.iter().filter(|object| object.typed().count() != Count::Number(0));
     let started: BTreeSet<&String> = started.map(|object| &object.id).collect();
-    let apps = Feed::new(&clients.marathon, name).next().await?.apps;
-    let apps: Vec<&App> = apps.iter().filter(|app| started.contains(&app.id)).collect();
+    let apps = without_finished_deployments(Feed::new(&clients.marathon, name).next().await?).apps;
+    let is_judged = |app: &&App| started.contains(&app.id) && !release.excused.contains(&app.id);
+    let apps: Vec<&App> = apps.iter().filter(is_judged).collect();
 
     let verdicts = Box::pin(judge_all(clients, &apps)).await;
     for (app, verdict) in apps.iter().zip(&verdicts) {
@@ -99,11 +118,16 @@ pub(crate) async fn find_baseline(
     plan: &Plan,
     current: &mut Current,
 ) -> anyhow::Result<Option<Baseline>> {
-    let Some(template) = baseline::template(plan, current) else { return Ok(None) };
+    let Some(mut template) = baseline::template(plan, current) else { return Ok(None) };
     if let Some(summary) = choice::last_good(&current.record).cloned() {
         let restored = Box::pin(current.restore(clients, &summary)).await?;
         if Box::pin(current.runs(clients, &restored)).await? {
             return Ok(None);
+        }
+        // What the last apply has broken must not become a release.
+        if !plan.broken.excused.is_empty() {
+            template.broken.excused =
+                &plan.broken.excused & &Box::pin(current.spared_since(clients, &restored)).await?;
         }
     }
 

@@ -29,6 +29,7 @@ pub(super) async fn find_guarded(clients: &Clients, plan: &Plan) -> anyhow::Resu
     let apps = Feed::new(&clients.marathon, &plan.stack.name).next().await?.apps;
     let watched: Vec<_> = apps.iter().map(|app| (app, Trigger::Failures)).collect();
     let mut guarded: BTreeSet<String> = selected(plan).map(|(object, _)| object.id.clone()).collect();
+    guarded.retain(|id| !plan.broken.excused.contains(id));
     for (app, requests) in apps.iter().zip(watch_requests(&clients.master, &watched).await) {
         if matches!(
             requests,

@@ -9,9 +9,11 @@ pub(crate) mod kept_images;
 mod notes;
 pub(crate) mod outdated_secrets;
 pub(crate) mod pack;
+mod phases;
 pub(crate) mod prebuilt;
 mod project_files;
 pub(crate) mod record;
+mod recovery;
 pub(crate) mod release;
 pub(crate) mod restart;
 pub(crate) mod secrets;
@@ -35,11 +37,14 @@ use http::Method;
 use serde_json::json;
 
 use self::checks::Checks;
+use self::phases::Phases;
+use self::recovery::Recovery;
 use super::Clients;
+use super::logic::broken::Shortfall;
 use super::logic::plan::{self, Action, Plan};
 use super::logic::snapshot::Key;
 use super::logic::succession::Predecessor;
-use super::logic::target::{Target, Wait};
+use super::logic::target::Wait;
 use super::read::feed::Feed;
 use crate::git::with_commit;
 use crate::job::run::run_once;
@@ -81,13 +86,20 @@ pub(crate) async fn create_resources(clients: &Clients, plan: &Plan) -> anyhow::
     Ok(())
 }
 
-/// The result of a rollout that has succeeded.
-#[derive(Clone, Copy, Debug, Default)]
+type Step<'a> = (&'a Object, &'a Action);
+
+/// The apps and pods that are starting, with the version of their change.
+type Started = BTreeMap<String, Option<String>>;
+
+/// The result of a rollout whose changes stand.
+#[derive(Debug, Default)]
 pub(crate) struct Outcome {
     /// Whether anything was started.
     pub has_started: bool,
-    /// Whether the command has waited until the apps work, and found that their routes and requests do.
+    /// Whether the command has waited until the apps work, and found that their routes and requests do. Those of the
+    /// shortfall don't count.
     pub is_working: bool,
+    pub shortfall: Shortfall,
 }
 
 /// Deploys the plan phase by phase, and waits for its apps. With `reruns`, services that have finished with success run
@@ -136,8 +148,10 @@ async fn run_guarding(
     }
 
     // A scheduled service must not run rejected code: it is reverted before the apps, and updated only after them.
+    let scheduled: Vec<Step<'_>> =
+        selected(plan).filter(|(job, _)| job.definition.is_scheduled_service()).collect();
     if plan.is_rollback {
-        send_scheduled(&clients.chronos, plan).await?;
+        send_scheduled(&clients.chronos, &scheduled).await?;
     }
     for app in &plan.blockers {
         Box::pin(teardown::stop(marathon, app))
@@ -146,44 +160,9 @@ async fn run_guarding(
     }
     Box::pin(super::rollout::widening::run(marathon, plan)).await;
 
-    let mut predecessors: Vec<&Predecessor> = plan.predecessors.iter().collect();
-    let early = early_starters(plan);
-    let phases: BTreeSet<usize> = selected(plan).map(|(object, _)| object.phase).collect();
-    let mut started = BTreeMap::new();
-    let awaited: BTreeSet<&String> = plan.stack.awaited_health.values().flatten().collect();
-    let target = |id: &String, sent| {
-        let target = Target::new(sent, early.contains(&PathId::new(id)));
-        (id.clone(), target.ignoring_health(!awaited.contains(id)))
-    };
-
-    let mut feed = Feed::new(marathon, name);
-    for &phase in &phases {
-        let due: Vec<&Predecessor> = predecessors.extract_if(.., |old| old.phase <= phase).collect();
-        Box::pin(stop_predecessors(marathon, name, &due)).await?;
-        let phase_started = Box::pin(deploy(&mut feed, plan, phase, reruns)).await?;
-
-        let has_jobs = selected(plan).any(|(object, _)| object.ends_phase(phase));
-        if has_jobs {
-            let targets = phase_started.iter().map(|(id, sent)| target(id, sent.clone())).collect();
-            Box::pin(watch::apps(marathon, name, targets, wait.max(Wait::Healthy))).await?;
-            run_jobs(clients, plan, phase, reruns).await?;
-        }
-        if plan.has_changes() || (has_jobs && reruns) {
-            feed.reset();
-        }
-        started.extend(phase_started);
-    }
-
-    // Unchanged apps count only now, since a later phase may have repaired them.
-    let apps = selected(plan).filter(|(object, _)| matches!(object.kind, Kind::App | Kind::Pod));
-    let targets = apps.map(|(app, _)| target(&app.id, started.get(&app.id).cloned().flatten())).collect();
-    let mut apps = Box::pin(watch::follow(feed, targets, wait)).await?;
-    apps.retain(|app| selected(plan).any(|(object, _)| object.id == app.id));
-    let is_known_responsive = started.is_empty() && plan.silent_agents.as_ref().is_some_and(Vec::is_empty);
-    if !is_known_responsive {
-        Box::pin(super::read::agents::require_responsive(&clients.master, &apps, &[])).await?;
-    }
-    Box::pin(host_network::watch_replicas(marathon, &plan.stack, &apps, &started, &early)).await?;
+    let mut phases = Phases::new(clients, plan, wait, reruns);
+    let apps = Box::pin(phases.run()).await?;
+    let Phases { mut recovery, started, .. } = phases;
 
     let checks = Checks { clients, plan, started: &started, guarded };
     let is_working = Box::pin(checks.run(&apps, wait)).await?;
@@ -195,11 +174,15 @@ async fn run_guarding(
     }
 
     if !plan.is_rollback {
-        send_scheduled(&clients.chronos, plan).await?;
+        send_scheduled(&clients.chronos, &recovery.admit(scheduled)).await?;
     }
 
     let has_rerun_jobs = reruns && selected(plan).any(|(object, _)| object.one_shot);
-    Ok(Outcome { has_started: !started.is_empty() || has_rerun_jobs, is_working })
+    Ok(Outcome {
+        has_started: !started.is_empty() || has_rerun_jobs,
+        is_working,
+        shortfall: recovery.shortfall,
+    })
 }
 
 /// Stops apps, and waits until their volumes and ports are free.
@@ -226,24 +209,22 @@ fn failed_to_send(object: &Object) -> String {
     format!("{}: failed to apply {}", object.location, Key::of(object))
 }
 
-/// Sends the changed apps and pods of a phase, and gives failed ones another try. Returns those that are starting, with
-/// the version of their change.
+/// Sends the changed apps and pods among `steps`, and gives failed ones another try.
 async fn deploy(
     feed: &mut Feed<'_>,
     plan: &Plan,
-    phase: usize,
+    steps: &[Step<'_>],
     reruns: bool,
-) -> anyhow::Result<BTreeMap<String, Option<String>>> {
+) -> anyhow::Result<Started> {
     let marathon = feed.marathon;
-    let phase_steps = || selected(plan).filter(move |(object, _)| object.phase == phase);
     let changed =
-        |kind| phase_steps().filter(move |(object, action)| object.kind == kind && action.is_change());
+        |kind| steps.iter().filter(move |(object, action)| object.kind == kind && action.is_change());
     // A widening that has failed leaves its deployment behind.
     let force = plan.is_resumed || !plan.separation.widenings.is_empty();
     let mut started = BTreeMap::new();
 
     let unchanged_ids: BTreeSet<&String> =
-        phase_steps().filter(|(_, action)| !action.is_change()).map(|(object, _)| &object.id).collect();
+        steps.iter().filter(|(_, action)| !action.is_change()).map(|(object, _)| &object.id).collect();
     let live = if unchanged_ids.is_empty() { &[] } else { feed.peek().await? };
     let mut has_relaunched = false;
     for app in live.iter().filter(|app| unchanged_ids.contains(&app.id)) {
@@ -323,9 +304,9 @@ fn early_starters(plan: &Plan) -> Vec<PathId> {
 }
 
 /// Sends the changed scheduled services. A run in progress finishes with its old definition.
-async fn send_scheduled(chronos: &Chronos, plan: &Plan) -> anyhow::Result<()> {
-    for (job, action) in selected(plan) {
-        if job.definition.is_scheduled_service() && action.is_change() {
+async fn send_scheduled(chronos: &Chronos, steps: &[Step<'_>]) -> anyhow::Result<()> {
+    for (job, action) in steps {
+        if action.is_change() {
             let body = job.definition.to_json();
             chronos.send(Method::POST, "/iso8601", Some(&body)).await.with_context(|| failed_to_send(job))?;
         }
@@ -334,13 +315,19 @@ async fn send_scheduled(chronos: &Chronos, plan: &Plan) -> anyhow::Result<()> {
 }
 
 /// Sends the changed jobs of a phase, and runs its one-shot jobs in parallel.
-async fn run_jobs(clients: &Clients, plan: &Plan, phase: usize, reruns: bool) -> anyhow::Result<()> {
+async fn run_jobs(
+    clients: &Clients,
+    plan: &Plan,
+    phase: usize,
+    reruns: bool,
+    recovery: &mut Recovery<'_>,
+) -> anyhow::Result<()> {
     let chronos = &clients.chronos;
     let mut due = Vec::new();
     for (job, action) in
         plan.job_order.iter().map(|index| (&plan.stack.objects[*index], &plan.actions[*index]))
     {
-        let is_left_alone = matches!(action, Action::Keep) && !reruns;
+        let is_left_alone = (matches!(action, Action::Keep) && !reruns) || recovery.is_withheld(&job.id);
         if !job.ends_phase(phase) || plan.skipped.contains(&job.id) || is_left_alone {
             continue;
         }
@@ -361,12 +348,15 @@ async fn run_jobs(clients: &Clients, plan: &Plan, phase: usize, reruns: bool) ->
     }
 
     let runs = due.iter().map(|(job, is_unchanged)| Box::pin(run_once(chronos, job, *is_unchanged)));
-    let failures: Vec<String> =
-        join_all(runs).await.into_iter().filter_map(|run| Some(format!("{:#}", run.err()?))).collect();
-    if !failures.is_empty() {
-        bail!("{}", failures.join("\n"));
+    let mut succeeded = Vec::new();
+    let mut failures = BTreeMap::new();
+    for ((job, _), result) in due.iter().zip(join_all(runs).await) {
+        match result {
+            Ok(_) => succeeded.push(job.to_string()),
+            Err(error) => drop(failures.insert(job.to_string(), format!("{error:#}"))),
+        }
     }
-    Ok(())
+    recovery.record(&succeeded, failures)
 }
 
 /// Waits for the run of an interrupted `apply`. Killing it could leave a migration half done.

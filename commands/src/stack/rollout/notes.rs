@@ -9,7 +9,9 @@ use command_line::print::{self, visible};
 
 use crate::app::pulls::Pulls;
 use crate::app::{failed_output, status};
+use crate::stack::logic::outages::Absence;
 use crate::stack::logic::target::Target;
+use crate::stack::read::outages::{self, Unconfirmed};
 
 /// How long it normally takes to replace an app's instances, to start a program, and to get an offer.
 const USUAL_ROLLOUT: Duration = Duration::from_secs(20);
@@ -90,18 +92,13 @@ impl Notes {
     /// Names the agents that can't confirm that instances of these apps have stopped.
     pub async fn explain_stop(&mut self, marathon: &Marathon, apps: &[&str]) -> Option<()> {
         let master = decoration(marathon.registration(None).await)?.master;
-        let silent =
-            decoration(crate::stack::silent_agents(&master).await).filter(|agents| !agents.is_empty())?;
-        let tasks = decoration(master.tasks().await)?;
+        let unconfirmed = decoration(Box::pin(Unconfirmed::fetch(marathon, &master)).await)?;
 
-        let blocked = tasks
-            .iter()
-            .filter(|task| !task.is_terminal())
-            .filter_map(|task| Some((api::InstanceId::of_task(&task.id)?.app, silent.get(&task.slave_id)?)));
-        let blocked: BTreeMap<_, _> = blocked.filter(|(app, _)| apps.contains(&app.as_str())).collect();
-        for (app, client::Agent { hostname, problem, .. }) in blocked {
-            let remedy = format!("if it is gone for good, run `tepui agents remove {hostname} --force`");
-            self.print(app.as_str(), "agent", format!("waits for {hostname} ({problem}); {remedy}"));
+        for app in apps {
+            // Nothing waits for a lost agent.
+            if let Some(holder) = unconfirmed.holders(app).find(|holder| holder.absence == Absence::Silent) {
+                self.print(app, "agent", format!("waits, because {holder}"));
+            }
         }
         Some(())
     }
@@ -147,8 +144,17 @@ pub(super) async fn report_failure(
     app: &App,
     target: &Target,
     why: &str,
-    errors: &mut Vec<String>,
+    errors: &mut BTreeMap<String, String>,
 ) {
+    // Such an app has no output to show, and Marathon knows only that no offer fits.
+    if app.progress.state == "waiting"
+        && let Some(outages) = Box::pin(outages::fetch_for_wait(marathon, true)).await
+        && let Some(blocker) = outages.find_required(app)
+    {
+        errors.insert(app.id.clone(), format!("{}: {blocker}", visible(&app.id)));
+        return;
+    }
+
     let mut why = why.to_owned();
     if errors.len() < MAX_OUTPUTS {
         Box::pin(failed_output::print_failed(marathon, app, &target.since)).await;
@@ -160,7 +166,7 @@ pub(super) async fn report_failure(
         why = format!("{why} ({})", explanation.headline);
     }
 
-    errors.push(describe_failure(app, &why));
+    errors.insert(app.id.clone(), describe_failure(app, &why));
 }
 
 fn describe_failure(app: &App, why: &str) -> String {

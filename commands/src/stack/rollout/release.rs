@@ -16,13 +16,13 @@ use crate::stack::logic::snapshot::Snapshot;
 use crate::stack::read::release::{capture, find_baseline, is_working};
 use crate::stack::{Clients, warn};
 
-/// Records what the stack runs after a plan. The apply has succeeded, so a failure is only a warning.
+/// Records what the stack runs after a plan. Its changes stand, so a failure is only a warning.
 /// `unchanged` is the snapshot from before the plan, if that has changed nothing.
 pub(crate) async fn keep(
     clients: &Clients,
     lease: &Lease<'_>,
     plan: &Plan,
-    outcome: Outcome,
+    outcome: &Outcome,
     unchanged: Option<&Snapshot>,
 ) {
     if !lease.is_held() {
@@ -61,7 +61,7 @@ pub(crate) async fn keep(
 }
 
 /// Records that the stack runs an earlier release again. A service that stays stopped wasn't seen to work.
-pub(crate) async fn keep_restored(lease: &Lease<'_>, restored: &Restored, outcome: Outcome) {
+pub(crate) async fn keep_restored(lease: &Lease<'_>, restored: &Restored, outcome: &Outcome) {
     let new = NewRelease {
         digest: restored.summary.digest.clone(),
         is_good: outcome.is_working

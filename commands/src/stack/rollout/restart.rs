@@ -72,6 +72,7 @@ impl RestartRelease {
             }
         }
         restored.adapt(&mut plan);
+        plan.broken.excused = restored.release.excused;
 
         let mut commit = newest.commit;
         if !commit.is_empty() && !commit.ends_with(DIRTY_SUFFIX) {
@@ -88,7 +89,7 @@ impl RestartRelease {
             warn(format_args!("the edited files are not recorded as a release: {error}"));
             return StackChange::Release;
         }
-        Box::pin(keep(clients, lease, &self.plan, Outcome::default(), None)).await;
+        Box::pin(keep(clients, lease, &self.plan, &Outcome::default(), None)).await;
         StackChange::Finish { is_success: true, message: "restarted with edited files".to_owned() }
     }
 }

@@ -3,14 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use anyhow::bail;
+use anyhow::ensure;
 use api::PathId;
 use client::{App, Marathon, StackStatus};
 
 use super::notes::{Notes, report_failure};
 use crate::app::pulls::Pulls;
+use crate::app::status;
 use crate::app::stuck::StuckApps;
 use crate::stack::logic::target::{Target, Wait, WaitState};
+use crate::stack::logic::verdict::without_finished_deployments;
 use crate::stack::read::feed::Feed;
 
 /// Progress is printed only if the wait is noticeable.
@@ -49,29 +51,63 @@ pub(crate) async fn apps(
     targets: BTreeMap<String, Target>,
     wait: Wait,
 ) -> anyhow::Result<Vec<App>> {
-    follow(Feed::new(marathon, stack), targets, wait).await
+    follow(&mut Feed::new(marathon, stack), targets, wait).await
 }
 
 /// Like [`apps`], with a feed that may have read the first status already.
 pub(super) async fn follow(
-    mut feed: Feed<'_>,
-    mut targets: BTreeMap<String, Target>,
+    feed: &mut Feed<'_>,
+    targets: BTreeMap<String, Target>,
     wait: Wait,
 ) -> anyhow::Result<Vec<App>> {
-    let Feed { marathon, stack, .. } = feed;
+    let Results { apps, failures } = Box::pin(observe(feed, targets, wait, End::FirstFailure)).await?;
+    ensure!(failures.is_empty(), "{}", Vec::from_iter(failures.into_values()).join("\n"));
+    Ok(apps)
+}
+
+/// Like [`follow`], but a failure ends only the wait for that target. Those that are pending at the time `until` fail too.
+pub(crate) async fn follow_each(
+    feed: &mut Feed<'_>,
+    targets: BTreeMap<String, Target>,
+    wait: Wait,
+    until: Option<Instant>,
+) -> anyhow::Result<Results> {
+    Box::pin(observe(feed, targets, wait, End::EachTarget { until })).await
+}
+
+#[derive(Default)]
+pub(crate) struct Results {
+    /// The stack's apps at the end of the wait.
+    pub apps: Vec<App>,
+    /// The error of each failed app, by id.
+    pub failures: BTreeMap<String, String>,
+}
+
+/// When a wait ends although not all targets satisfy it.
+#[derive(Clone, Copy)]
+enum End {
+    FirstFailure,
+    EachTarget { until: Option<Instant> },
+}
+
+async fn observe(
+    feed: &mut Feed<'_>,
+    mut targets: BTreeMap<String, Target>,
+    wait: Wait,
+    end: End,
+) -> anyhow::Result<Results> {
+    let Feed { marathon, stack, .. } = *feed;
     let mut notes = Notes::default();
     let mut stuck = StuckApps::without_rollback_advice();
     let pulls = Pulls::default();
     // The dependencies for which a target waits, and which this command hasn't changed.
     let mut awaited_dependencies: BTreeMap<String, Target> = BTreeMap::new();
     let mut last_explained = Instant::now();
+    let mut errors = BTreeMap::new();
 
     while !targets.is_empty() {
-        let StackStatus { apps: mut stack_apps, unfinished, token } = feed.next().await?;
-        // A deployment may go on for the apps of a later phase.
-        for app in stack_apps.iter_mut().filter(|app| !token.is_empty() && !unfinished.contains(&app.id)) {
-            app.deployments.clear();
-        }
+        let StackStatus { apps: stack_apps, unfinished, .. } =
+            without_finished_deployments(feed.next().await?);
         let by_id: BTreeMap<&String, &App> = stack_apps.iter().map(|app| (&app.id, app)).collect();
 
         // The failure of a dependency would hold its dependents back for ever.
@@ -85,7 +121,7 @@ pub(super) async fn follow(
 
         let now = Instant::now();
         let mut pending = Vec::new();
-        let mut errors = Vec::new();
+        let earlier_errors = errors.len();
         let unchanged = needed.iter().filter(|id| unfinished.contains(id) && !targets.contains_key(**id));
         for &app in unchanged.filter_map(|id| by_id.get(id)) {
             let dependency = awaited_dependencies.entry(app.id.clone()).or_default();
@@ -105,7 +141,7 @@ pub(super) async fn follow(
             let Some(&app) = by_id.get(id) else {
                 // The rollback of a deployment deletes its new apps. Its cause is reported when it has finished.
                 if !is_rolling_back {
-                    errors.push(format!("{id}: it was deleted meanwhile"));
+                    errors.insert(id.clone(), format!("{id}: it was deleted meanwhile"));
                 }
                 continue;
             };
@@ -123,19 +159,33 @@ pub(super) async fn follow(
                     notes.print_progress(app, target);
                     if !app.deployments.is_empty()
                         && (target.failures.is_empty() || !target.is_tolerated(now))
+                        && let Err(error) =
+                            Box::pin(stuck.check(marathon, &PathId::new(id), app, &target.since)).await
                     {
-                        Box::pin(stuck.check(marathon, &PathId::new(id), app, &target.since)).await?;
+                        errors.insert(id.clone(), format!("{error:#}"));
+                    } else {
+                        pending.push(app);
                     }
-                    pending.push(app);
                 }
             }
         }
 
-        if !errors.is_empty() {
-            bail!("{}", errors.join("\n"));
+        let has_new_error = errors.len() > earlier_errors;
+        match end {
+            End::FirstFailure if has_new_error => pending.clear(),
+            End::FirstFailure => {}
+            End::EachTarget { until } => {
+                let is_overdue = until.is_some_and(|until| now >= until);
+                for app in pending.extract_if(.., |app| is_overdue || (has_new_error && app.progress.is_held))
+                {
+                    let why = format!("it isn't ready: {}", status::progress(app));
+                    report_failure(marathon, app, &targets[&app.id], &why, &mut errors).await;
+                }
+                targets.retain(|id, _| !errors.contains_key(id));
+            }
         }
         if pending.is_empty() {
-            return Ok(stack_apps);
+            return Ok(Results { apps: stack_apps, failures: errors });
         }
 
         if last_explained.elapsed() > EXPLAIN_INTERVAL {
@@ -148,5 +198,5 @@ pub(super) async fn follow(
             last_explained = Instant::now();
         }
     }
-    Ok(Vec::new())
+    Ok(Results::default())
 }

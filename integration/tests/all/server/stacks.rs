@@ -41,6 +41,51 @@ services:
 volumes: {data: }
 ";
 
+const BLOG: &str = r"x-common: &common
+  image: 'IMAGE'
+  mem_limit: 32m
+  environment: {EDITION: '${EDITION:?}'}
+  stop_signal: SIGKILL
+  deploy: {update_config: {monitor: 1s}}
+services:
+  db:
+    <<: *common
+    environment: {}
+    command: sh -c 'until test -e /data/broken; do sleep 0.1; done; exit 3'
+    volumes: [data:/data]
+  web: {<<: *common, command: sleep 999, depends_on: [db]}
+  worker: {<<: *common, command: sh -c 'test $$EDITION != bad && exec sleep 999'}
+  report: {<<: *common, deploy: {}, command: 'true', x-tepui-schedule: {cron: '30 2 1 1 *'}}
+volumes: {data: }
+";
+
+/// The database fails before a deploy that doesn't change it, and keeps failing.
+fn check_deploys_beside_a_broken_service(site: &Site) {
+    let user = &site.user;
+    let fails = |line: &str, words: &[&str]| assert_contains(&user.try_run(line).expect(1).stderr, words);
+    let editions = || {
+        user.run(
+            "for app in web worker; do tepui exec blog/$app sh -c 'echo $EDITION'; done
+             tepui job show blog-report --json | jq -r '.. | objects | select(.name == \"EDITION\").value'",
+        )
+    };
+
+    user.run("EDITION=1 tepui apply -f blog");
+    user.try_run("tepui exec blog/db touch /data/broken");
+    site.wait_for("tepui status", |output| output.stdout.contains("/blog/db"));
+    fails(
+        "EDITION=2 tepui apply -f blog --rollback",
+        &["the edit stands", "/blog/web: keeps its old version"],
+    );
+    assert_eq!(editions(), "1\n2\n2");
+
+    fails("EDITION=bad tepui apply -f blog --rollback", &["/blog/worker", "rolled back to release 2"]);
+    assert_eq!(editions(), "1\n2\n2");
+    fails("tepui rollback -p blog", &["rolled back to release 1; /blog/db did not work before"]);
+    assert_eq!(editions(), "1\n1\n1");
+    user.run("tepui delete -p blog --volumes --yes");
+}
+
 /// A failed migration leaves the worker on the new edition, and the web server on the old one.
 fn check_rollbacks(site: &Site) {
     let user = &site.user;
@@ -104,10 +149,13 @@ fn applies_take_turns_refuse_early_and_succeed_only_if_the_stack_works() {
     let user = &site.user;
     user.run(&start_first_server(&mut server, &start).login);
     site.wait_until_healthy(Size { servers: 1, agents: 1 });
-    user.run("mkdir -p shop other/shop news");
-    for (path, text) in
-        [("shop/compose.yaml", SHOP), ("other/shop/compose.yaml", OTHER), ("news/compose.yaml", NEWS)]
-    {
+    user.run("mkdir -p shop other/shop news blog");
+    for (path, text) in [
+        ("shop/compose.yaml", SHOP),
+        ("other/shop/compose.yaml", OTHER),
+        ("news/compose.yaml", NEWS),
+        ("blog/compose.yaml", BLOG),
+    ] {
         fs::write(user.path(path), text.replace("IMAGE", &format!("oci:{}", image.display()))).or_fail(path);
     }
     let fails = |line: &str, words: &str| assert_contains(&user.try_run(line).expect(1).stderr, &[words]);
@@ -151,5 +199,6 @@ fn applies_take_turns_refuse_early_and_succeed_only_if_the_stack_works() {
     assert_eq!(site.api(&server, "/mesos/stacks?name=shop").send().text, r#"{"stacks":[]}"#);
 
     check_rollbacks(&site);
+    check_deploys_beside_a_broken_service(&site);
     super::history::check_eviction(&site, &server);
 }

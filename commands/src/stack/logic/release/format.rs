@@ -45,6 +45,9 @@ pub(crate) struct Release {
     /// The passwords that the project has interpolated into the definitions. A rollback doesn't print them.
     #[serde(skip_serializing_if = "Passwords::is_empty")]
     pub passwords: Passwords,
+    /// The ids of the services that were broken before its deploy. The release is good if all others work.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub excused: BTreeSet<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -141,6 +144,7 @@ impl Release {
             services: plan.origin.services.clone(),
             external_secrets: secrets.filter(|path| text.contains(&json!(path).to_string())).collect(),
             passwords: plan.passwords.found_in(&definitions),
+            excused: plan.broken.excused.clone(),
             objects,
             placement_sets,
             needs_dns: stack.needs_dns,
