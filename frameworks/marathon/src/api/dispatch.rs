@@ -112,8 +112,12 @@ impl Api {
 
             ("GET", Route::Overview) => Ok(request.overview(&self.silent_agents().await)),
             ("GET", Route::Problems) => {
-                let (volumes, apps) = tokio::join!(self.stray_volumes(request), self.cut_off_apps(request));
-                Ok(request.problems([volumes, apps].concat()))
+                let (volumes, apps, advice) = tokio::join!(
+                    self.stray_volumes(request),
+                    self.cut_off_apps(request),
+                    self.spread_advice(request)
+                );
+                Ok(request.problems([volumes, apps, advice].concat()))
             }
             ("GET", Route::Secrets) => Ok(request.secret_users()),
             ("GET", Route::Stack) => Ok(request.stack_status().await),

@@ -25,6 +25,7 @@ mod lost_versions;
 mod merge;
 mod metrics;
 mod networks;
+mod open_agents;
 mod overview;
 mod parameters;
 mod permissions;

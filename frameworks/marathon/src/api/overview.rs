@@ -19,7 +19,7 @@ use super::server::{Api, ApiRequest, ok};
 use crate::logic::{PathId, View};
 
 /// Timeout for the master's lists.
-const MASTER_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const MASTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Api {
     /// The ids of the agents that don't answer the master; none if the master doesn't answer either.

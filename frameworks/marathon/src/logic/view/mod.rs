@@ -12,6 +12,7 @@ mod queue;
 mod replicas;
 mod restored;
 mod silent_agents;
+mod spread;
 mod tasks;
 mod versions;
 mod volumes;
@@ -22,6 +23,7 @@ use std::sync::Arc;
 pub use api::reasons::NO_RESERVATION;
 pub use app_problems::problem_kind;
 pub use queue::{CheckedOffer, QueuedApp, UnusedOffers};
+pub use spread::OpenAgent;
 pub use tasks::TaskCounts;
 
 use api::{InstanceId, PathId};

@@ -42,7 +42,7 @@ impl View {
 }
 
 /// The host paths to which an app, or any container of a pod, may write.
-fn written_host_paths(spec: &Spec) -> Vec<String> {
+pub(super) fn written_host_paths(spec: &Spec) -> Vec<String> {
     if let Some(pod) = &spec.pod {
         let is_written = |name: &str| {
             let mut mounts = pod.containers.iter().flat_map(|container| &container.volume_mounts);

@@ -6,6 +6,7 @@ mod losses;
 mod moves;
 mod quota;
 mod restores;
+mod spread;
 
 use api::labels::{
     GENERATION_LABEL, RESTART_LABEL, STACK_FORMAT_LABEL, STOPPED_LABEL, UPDATE_PARALLELISM_LABEL,
@@ -154,6 +155,7 @@ fn unreplaced_replicas_find_their_files_when_their_lost_agent_returns() {
     fixture.change(|replica| replica.standing = AgentStanding::Open);
     assert!(fixture.offer(0, PLENTY).is_empty(), "they may still run");
 
+    fixture.report(&launches[0], TaskState::Running);
     fixture.report(&launches[1], TaskState::Gone);
     assert_eq!(fixture.offer(0, PLENTY)[0].replica, launches[1].replica);
 }
