@@ -204,11 +204,8 @@ impl View {
         let placement =
             self.volumes.places(&self.settings, &self.apps, &self.instances, id, goal).placement.ok()?;
 
-        let is_known = placement
-            .only
-            .as_ref()?
-            .keys()
-            .any(|agent| self.last_offers.contains(&AgentId::new(agent.as_str())));
+        let mut holders = placement.only.as_ref()?.keys().map(|agent| AgentId::new(agent.as_str()));
+        let is_known = holders.any(|agent| self.last_offers.contains(&agent));
         (!is_known).then(|| placement.to_string())
     }
 
