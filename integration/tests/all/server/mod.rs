@@ -9,6 +9,7 @@ mod history;
 mod host;
 mod joins;
 mod logins;
+mod lost_agent;
 pub mod notifications;
 mod one_server;
 mod problems;

@@ -129,4 +129,10 @@ fn assert_silent_agent_is_shown(site: &Site, server: &mut FreshHost, member: &Fr
     run.wait().expect(0);
     site.wait_for("tepui app list", |output| output.stdout.contains("running  1/1"));
     admin.run("tepui app delete /shop/web");
+
+    super::lost_agent::assert_stack_commands_go_on(site, server, &agent, image);
+    agent.start(&line);
+    site.wait_for("tepui compose -p site down --volumes", |output| {
+        output.code == 0 && !output.stderr.contains("stay")
+    });
 }
