@@ -118,9 +118,18 @@ impl Demand<'_> {
             && self.running() >= count
     }
 
-    /// Whether the agent is active and meets the workload's constraints.
-    fn accepts(&self, agent: &Agent) -> bool {
-        agent.active && agent.meets_all(self.object.definition.constraints())
+    /// The most instances that an agent takes. A deactivated one only takes back the replicas that have their room there.
+    fn limit_on(&self, agent: &Agent) -> f64 {
+        if agent.active {
+            return f64::INFINITY;
+        }
+        let Some(app) = self.live else { return 0.0 };
+        if !agent.deactivated || self.object.kind != Kind::App || self.starts_first() {
+            return 0.0;
+        }
+
+        let has_room = RESOURCES.iter().any(|name| self.usage.taken_by(app, agent, name) > 0.0);
+        instances_on(app, agent).max(f64::from(u8::from(has_room)))
     }
 }
 
@@ -281,6 +290,7 @@ fn check_room(
         let desired = demand.count().unwrap_or(1.0);
         let mut missing = desired;
         let mut candidates = Vec::new();
+        let mut closed = None;
 
         let mut places: Vec<_> = usage.agents.iter().zip(&mut free).collect();
         // Agents that already run the app come first, and get back what its old instances hold.
@@ -291,19 +301,32 @@ fn check_room(
             let state = states.get(&agent.id);
             let has_volumes = instances_on(app, agent) > 0.0
                 || volumes.iter().all(|path| state.is_some_and(|state| state.has_volume(path)));
-            if demand.accepts(agent) && has_volumes {
-                let count = free.places_for(needs).min(missing);
-                free.add(-count, needs);
-                missing -= count;
+            if !has_volumes || !agent.meets_all(demand.object.definition.constraints()) {
+                continue;
+            }
+
+            let places = free.places_for(needs).min(missing);
+            let count = places.min(demand.limit_on(agent));
+            free.add(-count, needs);
+            missing -= count;
+            if agent.active {
                 candidates.push(agent);
+            } else if agent.deactivated && count < places {
+                closed = Some(&agent.hostname);
             }
         }
 
         if missing > 0.0 {
+            let remedy = match closed {
+                Some(host) => {
+                    format!("{host} has room, but is deactivated; run `tepui agents reactivate {host}`")
+                }
+                None => "see `tepui agents list`".to_owned(),
+            };
             findings.errors.push(demand.object.location.problem(format!(
                 "the stack keeps running as it is: for {}, \
                  no active agent with its constraints and volumes has room for {missing} of {desired} new \
-                 instances ({} each){}; see `tepui agents list`",
+                 instances ({} each){}; {remedy}",
                 demand.object.id,
                 needs.describe(),
                 client::describe_holds(candidates)
@@ -323,6 +346,11 @@ mod tests {
     /// The errors of replacing an instance of 64 MB with one of `mem`, while 100 MB of quota and agent are all in use.
     /// Marathon lists `tasks`, and the master `shares`.
     fn errors(mem: u32, tasks: &Value, shares: &Value) -> String {
+        errors_on(true, json!({"instances": 1, "mem": mem}), tasks, shares)
+    }
+
+    /// The same for any `change` of the app, on an agent that is active or deactivated.
+    fn errors_on(is_active: bool, mut change: Value, tasks: &Value, shares: &Value) -> String {
         let full = json!({"mem": 100});
         let app = json!({"id": "/shop/web", "role": "shop", "instances": 1, "mem": 64, "tasks": tasks});
         let mut facts = Facts {
@@ -333,11 +361,15 @@ mod tests {
         facts.probes.apps = Some(vec![view(&app)]);
         facts.probes.capacity = Some(view(&json!({
             "roles": [{"name": "shop", "quota": {"limit": full, "consumed": full}}],
-            "slaves": [{"id": "a1", "active": true, "resources": full, "used_resources": full}],
+            "slaves": [{
+                "id": "a1", "hostname": "h1", "active": is_active, "deactivated": !is_active, "resources": full,
+                "used_resources": full,
+            }],
             "shares": shares,
         })));
 
-        let stack = stack(json!([{"id": "/shop/web", "instances": 1, "mem": mem}]));
+        change["id"] = json!("/shop/web");
+        let stack = stack(json!([change]));
         let plan = Plan { stack, actions: vec![Action::Create], ..Plan::default() };
         let mut findings = Findings::default();
         assert!(check(&facts, &plan, &mut findings).is_ok());
@@ -354,6 +386,16 @@ mod tests {
         assert_eq!(errors(64, &no_tasks, &shares("/shop/web")), "");
         assert_eq!(errors(64, &no_tasks, &Value::Null), "");
         assert!(errors(64, &no_tasks, &shares("/shop/other")).contains("the quota of shop"));
+    }
+
+    #[test]
+    fn deactivated_agent_takes_back_its_replicas_but_no_further_ones() {
+        let tasks = json!([{"slaveId": "a1"}]);
+        let shares = shares("/shop/web");
+        assert_eq!(errors_on(false, json!({"instances": 1, "mem": 64}), &tasks, &shares), "");
+
+        let refusal = errors_on(false, json!({"instances": 2, "mem": 32}), &tasks, &shares);
+        assert!(refusal.contains("1 of 2") && refusal.contains("tepui agents reactivate h1"), "{refusal}");
     }
 
     #[test]
