@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::cluster::WORKERS;
+use super::plan::Fault;
 use super::workloads::{App, INITIAL_INSTANCES, INITIAL_VERSION};
 
 #[derive(Default)]
@@ -12,10 +13,8 @@ pub struct Expected {
     /// Version of the web instances.
     pub version: String,
     pub is_deployment_stuck: bool,
-    /// An agent without web instances.
-    pub drained: Option<usize>,
-    /// An agent whose host reaches no other host.
-    pub isolated: Option<usize>,
+    /// The fault that lasts, and its agent.
+    pub fault: Option<(Fault, usize)>,
     /// An agent that was removed and has not rejoined.
     pub removed: Option<usize>,
     /// The ids of the persistent volumes that removed agents have brought back, after their apps gave them up.
@@ -53,15 +52,26 @@ impl Expected {
         }
     }
 
+    /// The agent with one of these faults.
+    pub fn agent_with(&self, faults: &[Fault]) -> Option<usize> {
+        self.fault.filter(|(fault, _)| faults.contains(fault)).map(|(_, agent)| agent)
+    }
+
+    /// An agent whose host reaches no other host.
+    pub fn isolated(&self) -> Option<usize> {
+        self.agent_with(&[Fault::Dead, Fault::Silent])
+    }
+
     /// Whether no fault or operation is under way.
     pub fn is_calm(&self) -> bool {
-        self.drained.or(self.isolated).or(self.removed).is_none()
+        self.fault.is_none()
+            && self.removed.is_none()
             && self.waiting.is_none()
             && !(self.is_deployment_stuck || self.is_master_isolated || self.is_restored)
     }
 
     pub fn connected_agents(&self) -> impl Iterator<Item = usize> {
-        (0..=WORKERS).filter(|agent| ![self.isolated, self.removed].contains(&Some(*agent)))
+        (0..=WORKERS).filter(|agent| ![self.isolated(), self.removed].contains(&Some(*agent)))
     }
 
     pub fn give_up_volume(&mut self, app: App) {

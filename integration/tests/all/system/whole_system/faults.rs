@@ -10,11 +10,23 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::Run;
 use super::cluster::{MASTER_PORT, WORKERS, kill_service};
 use super::plan::Target;
-use super::workloads::{App, find_instance};
+use super::workloads::{App, find_instance, scan};
 use crate::server::site::CHANGE_TIMEOUT;
 
 /// Less than the master needs to mark an agent unreachable.
 const SHORT_PARTITION: Duration = Duration::from_secs(2);
+
+pub fn kill_task(task: &str) {
+    let variable = format!("MESOS_TASK_ID={task}");
+    let processes = processes_with(&variable);
+    assert!(!processes.is_empty(), "no process has {variable}");
+
+    for (pid, _) in processes {
+        // It may have exited with another process of its container.
+        let _ = kill_process(i32::try_from(pid).ok().and_then(Pid::from_raw).or_fail("a pid"), Signal::KILL);
+    }
+    eventually("the instance has exited", || processes_with(&variable).is_empty().then_some(()));
+}
 
 impl Run {
     pub fn agent_of(&self, target: Target) -> usize {
@@ -23,9 +35,22 @@ impl Run {
             Target::HostOf(app) => host_of(app),
             Target::Stateless => {
                 let stateful = App::STATEFUL.map(host_of);
-                (0..WORKERS).find(|agent| !stateful.contains(agent)).or_fail("a stateless worker")
+                let busy = scan(&self.system).into_iter().map(|instance| instance.agent);
+                busy.chain(0..WORKERS).find(|agent| !stateful.contains(agent)).or_fail("a stateless worker")
             }
         }
+    }
+
+    /// No instance may notice.
+    pub fn restart_server(&mut self) {
+        let tasks = self.reachable_tasks(&App::ALL);
+        self.kill_server();
+        self.converge();
+        assert_eq!(
+            self.reachable_tasks(&App::ALL),
+            tasks,
+            "the restart of the server has replaced instances"
+        );
     }
 
     pub fn kill_server(&mut self) {
@@ -39,15 +64,7 @@ impl Run {
     }
 
     pub fn kill_instance(&self, app: App) {
-        let variable = format!("MESOS_TASK_ID={}", find_instance(&self.system, app).identity.task);
-        let processes = processes_with(&variable);
-        assert!(!processes.is_empty(), "no process has {variable}");
-        for (pid, _) in processes {
-            // It may have exited with another process of its container.
-            let _ =
-                kill_process(i32::try_from(pid).ok().and_then(Pid::from_raw).or_fail("a pid"), Signal::KILL);
-        }
-        eventually("the instance has exited", || processes_with(&variable).is_empty().then_some(()));
+        kill_task(&find_instance(&self.system, app).identity.task);
     }
 
     pub fn isolate(&self, agent: usize) {
@@ -65,22 +82,6 @@ impl Run {
                 .is_ok_and(|agents| agents.contains_key(&self.system.hostnames[agent]))
         });
         self.system.site.network.heal();
-    }
-
-    pub fn partition_until_unreachable(&mut self, agent: usize) {
-        self.isolate(agent);
-        within(CHANGE_TIMEOUT, "the agent is marked unreachable", || {
-            self.system
-                .registered_agents()
-                .ok()?
-                .keys()
-                .all(|name| *name != self.system.hostnames[agent])
-                .then_some(())
-        });
-        self.expected.isolated = Some(agent);
-        self.converge();
-        self.system.site.network.heal();
-        self.expected.isolated = None;
     }
 
     /// Cuts all agents off from the master. Clients still reach every instance.

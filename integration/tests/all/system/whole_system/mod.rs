@@ -1,7 +1,7 @@
 //! The whole system as a team sees it: a cluster of `tepui server` runs the team's Compose stack and a native app behind
 //! DNS, VIPs and ingress, under a quota and with steady clients. A member works from an unprivileged account. A plan mixes
 //! operations with faults, and the [`invariants`] are checked after each step. The database must return although
-//! its host is full and its registry refuses it ([`scarcity`]).
+//! its host is full and its registry refuses it ([`scarcity`]). Some faults last for several steps ([`lasting`]).
 //!
 //! CI runs the first short plan, `make test-applications` the second, and `tools/scripts/soak.sh system` 20 long ones.
 //! Each run prints its steps.
@@ -12,7 +12,7 @@
 //! | variable | effect |
 //! |---|---|
 //! | `SYSTEM_SEED` | the seed of the first test, by default 1; the second has the next one |
-//! | `SYSTEM_STEPS` | the number of steps |
+//! | `SYSTEM_STEPS` | the number of random steps beside the fixed ones; by default none, and 25 in the long form |
 //! | `SYSTEM_ENCRYPTION` | 1 or 0: whether the traffic between hosts is encrypted; by default for even seeds |
 //! | `SYSTEM_ONLY` | runs only the steps with these names, separated by commas |
 
@@ -23,6 +23,7 @@ mod expected;
 mod faults;
 mod hosts;
 mod invariants;
+mod lasting;
 mod operations;
 mod plan;
 mod releases;
@@ -42,9 +43,8 @@ pub(super) use self::cluster::{RECORD_PID, kill_service};
 use self::expected::Expected;
 use self::plan::Step;
 
-const STEPS: u64 = 8;
-/// Enough for every kind of step.
-const SOAK_STEPS: u64 = 30;
+/// Enough random steps for every kind.
+const SOAK_STEPS: u64 = 25;
 
 /// A running test.
 struct Run {
@@ -85,18 +85,25 @@ impl Run {
             Step::ExceedQuota => self.exceed_quota(),
             Step::Restart(app) => self.restart(app),
             Step::RecreateStack => self.recreate_stack(),
-            Step::Drain(target) => self.drain(self.agent_of(target)),
+            Step::StopAndStart => self.stop_and_start(),
+            Step::Crash(app) => self.crash(app),
+            Step::Begin(fault, target) => self.begin_fault(fault, self.agent_of(target)),
+            Step::Repair => self.repair_fault(),
+            Step::Brief(fault, target) => {
+                self.begin_fault(fault, self.agent_of(target));
+                self.converge();
+                self.repair_fault();
+            }
             Step::RestoreOldBackup => self.restore_old_backup(),
             Step::ReadOnlyDisk => self.fail_disk(),
             Step::MoveVolume => self.move_volume(),
             Step::LoseHost => self.lose_host(),
             Step::CloneHost => self.clone_host(),
             Step::RevertVolume => self.revert_volume(),
-            Step::KillServer => self.kill_server(),
+            Step::KillServer => self.restart_server(),
             Step::KillAgent(target) => self.kill_agent(self.agent_of(target)),
             Step::KillInstance(app) => self.kill_instance(app),
             Step::ShortPartition(target) => self.partition_briefly(self.agent_of(target)),
-            Step::LongPartition(target) => self.partition_until_unreachable(self.agent_of(target)),
             Step::MasterPartition => self.partition_master(),
             Step::RemoveAgent(target) => self.remove_and_rejoin(self.agent_of(target)),
             Step::Reinstall(target) => self.reinstall(self.agent_of(target)),
@@ -133,8 +140,7 @@ fn data_and_traffic_survive_the_second_plan() {
 fn run_plan(offset: u64) {
     needs!("dig", "restic", "docker-registry", "skopeo");
     let seed = number_from_env("SYSTEM_SEED").unwrap_or(1) + offset;
-    let count =
-        number_from_env("SYSTEM_STEPS").unwrap_or(if testkit::is_soak() { SOAK_STEPS } else { STEPS });
+    let count = number_from_env("SYSTEM_STEPS").unwrap_or(if testkit::is_soak() { SOAK_STEPS } else { 0 });
     println!("SYSTEM_SEED={seed} SYSTEM_STEPS={count}");
     let mut steps = plan::generate(seed, usize::try_from(count).or_fail("SYSTEM_STEPS"));
     if let Ok(names) = env::var("SYSTEM_ONLY") {

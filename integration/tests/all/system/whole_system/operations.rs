@@ -74,18 +74,8 @@ impl Run {
     pub fn recreate_stack(&self) {
         self.system.member.run("tepui delete -p shop");
         eventually("the stack has no instances", || {
-            scan(&self.system).iter().all(|instance| instance.identity.app == App::Archive).then_some(())
+            self.reachable_tasks(&[App::Web, App::Database]).is_empty().then_some(())
         });
         self.apply_expected();
-    }
-
-    /// The web instances move away. The stateful apps can't, and keep running.
-    pub fn drain(&mut self, agent: usize) {
-        let name = self.system.hostnames[agent].clone();
-        self.system.admin().run(&format!("tepui agents drain {name}"));
-        self.expected.drained = Some(agent);
-        self.converge();
-        self.system.site.wait_for(&format!("tepui agents reactivate {name}"), |output| output.code == 0);
-        self.expected.drained = None;
     }
 }

@@ -9,7 +9,7 @@ use super::workloads::App;
 #[derive(Clone, Copy, Debug)]
 pub enum Target {
     HostOf(App),
-    /// One without a stateful app.
+    /// One without a stateful app, and if possible with a web instance.
     Stateless,
 }
 
@@ -42,7 +42,19 @@ pub enum Rollback {
     WithFailover,
 }
 
-/// An operation or a fault. Each fault is repaired within its step.
+/// A fault of a host that may last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// Its agent and its instances have exited, and it doesn't answer.
+    Dead,
+    /// It reaches no other host, and its instances keep running.
+    Silent,
+    Deactivated,
+    /// The web instances move away. The stateful apps can't, and keep running.
+    Drained,
+}
+
+/// An operation or a fault. Each fault but that of `Begin` is repaired within its step.
 #[derive(Clone, Copy, Debug)]
 pub enum Step {
     Update,
@@ -54,13 +66,18 @@ pub enum Step {
     ExceedQuota,
     Restart(App),
     RecreateStack,
-    Drain(Target),
+    StopAndStart,
+    Crash(App),
+    /// A fault that lasts until the next `Repair`.
+    Begin(Fault, Target),
+    Repair,
+    /// Such a fault, until the cluster has adapted to it.
+    Brief(Fault, Target),
     RestoreOldBackup,
     KillServer,
     KillAgent(Target),
     KillInstance(App),
     ShortPartition(Target),
-    LongPartition(Target),
     MasterPartition,
     RemoveAgent(Target),
     ChangeAddress(Target),
@@ -80,6 +97,7 @@ impl Step {
         let releases_room = matches!(
             self,
             Step::RecreateStack
+                | Step::StopAndStart
                 | Step::RemoveAgent(_)
                 | Step::Reinstall(_)
                 | Step::MoveVolume
@@ -109,29 +127,27 @@ impl Step {
     }
 }
 
-/// Generates a plan. Two successive seeds have all faults that endanger data. Both stateful apps start on one agent, so
-/// its faults hit both kinds of volume. No other step repeats until all have occurred.
+/// Generates a plan with `count` random steps. Two successive seeds have all faults that endanger data. Both stateful apps
+/// start on one agent, so its faults hit both kinds of volume. No random step repeats until all have occurred.
 pub fn generate(seed: u64, count: usize) -> Vec<Step> {
     let mut random = SeededRng::new(seed);
     let database = Target::HostOf(App::Database);
-    let mut steps = match seed % 2 {
+    let mut steps = Vec::new();
+    while steps.len() < count {
+        steps.extend(shuffled_deck(&mut random));
+    }
+    steps.truncate(count);
+
+    steps.extend(match seed % 2 {
         0 => vec![
             Step::DetachDisk(Disk::AllNamedVolumes),
             Step::ChangeAddress(database),
             Step::RemoveAgent(Target::HostOf(App::Archive)),
             Step::RecreateStack,
-        ],
-        _ => vec![
-            Step::DetachDisk(Disk::OneVolume),
             Step::Rename(database),
-            Step::Reinstall(database),
-            Step::LongPartition(database),
         ],
-    };
-    while steps.len() < count {
-        steps.extend(shuffled_deck(&mut random));
-    }
-    steps.truncate(count.saturating_sub(1));
+        _ => vec![Step::DetachDisk(Disk::OneVolume), Step::Reinstall(database)],
+    });
     random.shuffle(&mut steps);
     // Late, so that much has happened since the backup.
     steps.insert(steps.len().saturating_sub(pick(&mut random, [0, 1, 3])), Step::RestoreOldBackup);
@@ -151,6 +167,56 @@ pub fn generate(seed: u64, count: usize) -> Vec<Step> {
         steps.push(if seed.is_multiple_of(2) { Step::RevertVolume } else { Step::CloneHost });
     }
     steps.extend(release_steps(seed, &mut random));
+
+    // These come first, while the web app has no more instances than two hosts can update.
+    [lasting_steps(seed, &mut random), steps].concat()
+}
+
+/// Daily work while a host is lost, and while the database's host takes no new tasks. Two successive seeds have each
+/// [`Fault`]. The long form shuffles the work.
+fn lasting_steps(seed: u64, random: &mut SeededRng) -> Vec<Step> {
+    let database = Target::HostOf(App::Database);
+    let web = Step::Crash(App::Web);
+    let periods = match seed % 2 {
+        0 => [
+            (
+                Step::Begin(Fault::Silent, database),
+                vec![web, Step::KillServer, Step::Restart(App::Web), Step::Scale(2)],
+            ),
+            (
+                Step::Begin(Fault::Drained, database),
+                vec![Step::Crash(App::Database), Step::KillServer, Step::Update, Step::Crash(App::Database)],
+            ),
+        ],
+        _ => [
+            (
+                Step::Begin(Fault::Dead, Target::Stateless),
+                vec![
+                    Step::KillServer,
+                    web,
+                    Step::Scale(2),
+                    Step::Update,
+                    Step::Restart(App::Web),
+                    Step::StopAndStart,
+                    Step::RecreateStack,
+                ],
+            ),
+            (
+                Step::Begin(Fault::Deactivated, database),
+                vec![Step::Crash(App::Database), Step::Restart(App::Database)],
+            ),
+        ],
+    };
+
+    let mut steps = Vec::new();
+    for (beginning, mut work) in periods {
+        if testkit::is_soak() {
+            random.shuffle(&mut work);
+        }
+        steps.push(beginning);
+        steps.extend(work);
+        steps.push(Step::Repair);
+    }
     steps
 }
 
@@ -197,10 +263,10 @@ fn shuffled_deck(random: &mut SeededRng) -> Vec<Step> {
     deck.extend(App::STATEFUL.map(Step::Restart));
     deck.extend(App::ALL.map(Step::KillInstance));
     let on_one_agent: [fn(Target) -> Step; 8] = [
-        Step::Drain,
+        |target| Step::Brief(Fault::Drained, target),
         Step::KillAgent,
         Step::ShortPartition,
-        Step::LongPartition,
+        |target| Step::Brief(Fault::Silent, target),
         Step::RemoveAgent,
         Step::ChangeAddress,
         Step::Rename,

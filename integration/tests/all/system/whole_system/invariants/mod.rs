@@ -90,7 +90,7 @@ impl Run {
                 identity.app == app && identity.version != BROKEN_VERSION
             });
             let mut reachable = serving.clone();
-            reachable.retain(|instance| Some(instance.agent) != self.expected.isolated);
+            reachable.retain(|instance| Some(instance.agent) != self.expected.isolated());
             Observed { app, serving, reachable, since }
         };
         App::ALL.map(observe_app).into()

@@ -8,6 +8,7 @@ use integration::eventually;
 use serde_json::json;
 
 use super::super::cluster::System;
+use super::super::plan::Fault;
 use super::super::scarcity::WAITING_APP;
 use super::{App, Check, Observed, POLL_INTERVAL, Run, compare, ensure};
 
@@ -19,7 +20,8 @@ pub(super) fn check_instances(run: &Run, Observed { app, serving, reachable, .. 
     let counted = if app.is_stateful() { serving } else { reachable };
     let versions = counted.iter().map(|instance| instance.identity.version.as_str()).collect();
     compare("versions of the instances", &versions, &run.expected.versions(*app))?;
-    let has_left = serving.iter().all(|instance| Some(instance.agent) != run.expected.drained);
+    let drained = run.expected.agent_with(&[Fault::Drained]);
+    let has_left = serving.iter().all(|instance| Some(instance.agent) != drained);
     ensure(has_left || app.is_stateful(), || "an instance runs on the drained agent".to_owned())
 }
 
@@ -29,27 +31,33 @@ pub(super) fn check_marathon(Run { system, expected, .. }: &Run, observed: &Obse
     }
     let shown = system.get_json(&format!("/marathon/v2/apps{}", observed.app.id()))?["app"].take();
     compare("deployments", &shown["deployments"], &json!([]))?;
-    if expected.isolated.is_some() || expected.is_master_isolated {
+    if expected.is_master_isolated {
         return Ok(());
     }
     // Marathon also lists the last task of each unused persistent volume.
     let running =
         shown["tasks"].as_array().into_iter().flatten().filter(|task| task["state"] == "TASK_RUNNING");
     let listed: BTreeSet<_> = running.map(|task| task["id"].as_str()).collect();
-    let found = observed.serving.iter().map(|instance| Some(instance.identity.task.as_str()));
+    let found = observed.reachable.iter().map(|instance| Some(instance.identity.task.as_str()));
     compare("listed instances", &listed, &found.collect())?;
-    if expected.is_restored {
+    if expected.is_restored || expected.isolated().is_some() {
         return Ok(());
     }
     compare("healthy instances", &shown["tasksHealthy"], &json!(observed.serving.len()))
 }
 
 pub(super) fn check_agents(Run { system, expected, .. }: &Run, _: &Observed) -> Check {
-    if expected.is_master_isolated || expected.drained.is_some() {
+    if expected.is_master_isolated {
         return Ok(());
     }
+
+    let mut found = system.registered_agents()?;
+    if let Some(agent) = expected.agent_with(&[Fault::Deactivated, Fault::Drained]) {
+        // It only has to be registered.
+        found.entry(system.hostnames[agent].clone()).and_modify(|is_active| *is_active = true);
+    }
     let active = expected.connected_agents().map(|agent| (system.hostnames[agent].clone(), true)).collect();
-    compare("active agents", &system.registered_agents()?, &active)
+    compare("active agents", &found, &active)
 }
 
 pub(super) fn check_outage_is_shown(run: &Run, observed: &Observed) -> Check {
