@@ -7,11 +7,16 @@ export STARTED
 STEPS=()
 
 # The system tests that don't fit into CI's hour. `make test-applications` and the nightly `make soak` run them.
+# Each repeats, at more length, what a test in CI checks.
 LONG_TESTS='package(integration) and (
-    test(/^system::docker::(shop::|networks_and_mounts::|crashes_edits_)/)
+    test(/^system::(chaos::no_work_|many_tasks::|team_console::)/)
+    or test(/^system::docker::(shop::|networks_and_mounts::|crashes_edits_)/)
+    or test(/^system::encryption::encryption_survives_/)
+    or test(/^system::rolling_upgrade::.*_behind_the_gateway_/)
     or test(/^system::three_servers::outages_of_/)
-    or test(/^system::volume_backups::databases::busy_/)
+    or test(/^system::volume_backups::(databases::busy_|interruptions::killed_)/)
     or test(=system::whole_system::data_and_traffic_survive_the_second_plan)
+    or test(/^(released|released_server|several_masters|server::recovery)::system::/)
     or test(/^released_server::(a_server_restores_the_backup|the_target)_of_each_release/))'
 
 # The idle time of all processors since boot, in seconds.

@@ -86,10 +86,13 @@ fn one_server_grows_to_three_and_is_replaced_without_a_failed_request() {
     site.wait_until_healthy(Size { servers: 3, agents: 1 });
     traffic.into_iter().for_each(Traffic::assert_none_failed);
 
-    let first = servers.remove(0);
-    let replacement = replace(&site, &shop, first, &servers, 4);
-    servers.push(replacement);
-    // The first server may not have been the leader.
+    // The long form also replaces the first server, which may not be the leader.
+    if testkit::is_soak() {
+        let first = servers.remove(0);
+        let replacement = replace(&site, &shop, first, &servers, 4);
+        servers.push(replacement);
+    }
+
     let leader = site.wait_for("tepui status --json | jq -er .leader", |output| output.code == 0).stdout;
     let leader = servers.iter().position(|server| server.network.ip.to_string() == leader.trim());
     let leader = servers.remove(leader.or_fail("the leader among the servers"));
