@@ -165,7 +165,9 @@ impl State {
                         self.unreachable.remove(&task);
                         out.push(Effect::kill(task.clone(), agent.clone()));
                     }
-                    RunProgress::Starting => {}
+                    RunProgress::Starting => {
+                        self.unreachable.remove(&task);
+                    }
                     RunProgress::Running => {
                         self.confirmed.insert(task.clone());
                         self.unreachable.remove(&task);

@@ -5,14 +5,15 @@
 //! parents, so a job with several parents waits for all its ancestors.
 //!
 //! A parent that is never idle must not starve its children. So a job waits only for as many runs as the parent had
-//! pending when it was first found busy. That number isn't stored: a new leader counts again.
+//! pending when it was first found busy. That number isn't stored: a new leader counts again. Nor does it
+//! wait for the queued runs of a parent that has missed its last run for lack of an agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::JobName;
 
 use super::spec::Trigger;
-use super::state::{JobState, RunId, State};
+use super::state::{JobState, Outcome, Reason, RunId, State};
 use super::time::Time;
 
 #[derive(Clone, Debug, Default)]
@@ -130,7 +131,11 @@ impl State {
         let due = job
             .runs_between(record.next, self.due_end(now, job).max(record.next))
             .map_or(0, |(_, count)| count);
-        let queued = if self.is_held(name, job) { 0 } else { due + record.requested.len() as u64 };
+        let lacks_agent =
+            job.outcomes().next().is_some_and(|last| last.outcome == Outcome::Missed(Reason::NoOffer));
+        let queued =
+            if lacks_agent || self.is_held(name, job) { 0 } else { due + record.requested.len() as u64 };
+
         Progress {
             ended: record.successes + record.errors,
             pending: queued + record.runs.len() as u64,

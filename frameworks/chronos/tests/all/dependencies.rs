@@ -179,3 +179,17 @@ fn a_parent_that_is_never_idle_does_not_starve_its_child() {
     }
     assert!(chronos.offer().iter().any(|launch| launch.job == job("child")));
 }
+
+#[test]
+fn a_parent_without_an_agent_holds_its_child_back_until_it_misses_a_run() {
+    let mut chronos = Scheduler::new();
+    let constraints = [["hostname", "EQUALS", "lost.example.org"]];
+    chronos.put("parent", json!({"schedule": "R/2026-07-01T10:00:00Z/PT1M", "constraints": constraints}));
+    chronos.put("child", json!({"parents": ["parent"]}));
+    chronos.wait(1);
+    chronos.request(Request::MarkSuccess(job("parent"))).0.unwrap();
+    assert!(chronos.offer().is_empty());
+
+    chronos.wait(60);
+    assert_eq!(chronos.launch().job, job("child"));
+}

@@ -153,6 +153,20 @@ fn run_on_a_lost_agent_is_abandoned_and_never_duplicated() {
 }
 
 #[test]
+fn run_is_kept_if_its_agent_returns_during_the_pull() {
+    let mut chronos = Scheduler::with(Settings { lost_after: minutes(1), ..Settings::default() });
+    chronos.put("a", json!({"schedule": "R/2026-07-01T10:00:00Z/PT1H"}));
+    let launch = chronos.launch();
+    chronos.report(&launch.task, TaskState::Unreachable);
+    chronos.report(&launch.task, TaskState::Staging);
+
+    chronos.wait(120);
+    assert!(kills(&chronos.report(&launch.task, TaskState::Running)).is_empty());
+    chronos.report(&launch.task, TaskState::Finished);
+    assert_eq!(chronos.outcomes("a"), ["succeeded"]);
+}
+
+#[test]
 fn killed_runs_are_not_counted_as_errors_or_retried() {
     let mut chronos = Scheduler::new();
     chronos.put("a", json!({"schedule": LATER, "retries": 3}));
