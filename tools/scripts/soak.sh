@@ -40,7 +40,7 @@ seeds() {
         -p simulation -E 'test(/^marathon::seeds::/)'
     step "the simulation: ${SIM_CHRONOS_COUNT:=$SIM_SEEDS} seeds of the Chronos scheduler"
     SIM_CHRONOS_COUNT="$SIM_CHRONOS_COUNT" cargo nextest run --profile soak --cargo-profile soak --no-capture \
-        -p simulation -E 'test(=chronos::seeds::each_due_run_starts_once_or_is_reported_under_random_faults)'
+        -p simulation -E 'test(/^chronos::seeds::/)'
     step "the simulation: as many seeds with changes of quota, and with named volumes"
     SIM_SEEDS="$SIM_SEEDS" cargo nextest run --profile soak --cargo-profile soak --no-capture \
         -p simulation -E 'test(/^(sharing|named_volumes|stack_records)::/)'

@@ -64,7 +64,7 @@ pub(super) struct Checks {
     /// Time at which a clock was last set back, or a leader with another clock took over.
     clock_set_back: Instant,
     clock_changed: Instant,
-    /// Time at which all faults had ended and the clocks were right again.
+    /// Time at which all faults that heal had ended, and the clocks were right again.
     pub repaired: Instant,
     /// Numbers of started tasks, reports of missed runs, and started runs of dependent jobs.
     pub counts: [u64; 3],
@@ -86,6 +86,12 @@ impl Checks {
     /// Number of requested runs of jobs with this name that were ever on disk.
     pub(super) fn requests(&self, job: &JobName) -> usize {
         self.requests.get(job).copied().unwrap_or_default()
+    }
+
+    /// Whether the successes of a job's parents allow a run that it hasn't launched.
+    pub(super) fn is_due_by_parents(&self, job: &Job) -> bool {
+        let allowed = self.last_part(job.series).and_then(|series| series.allowed(&self.successes));
+        allowed.is_some_and(|allowed| job.next < allowed)
     }
 
     fn last_part(&self, series: u64) -> Option<&Series> {
@@ -130,6 +136,7 @@ impl Series {
 impl Simulation {
     pub(super) fn check_write(&mut self, change: &RecordChange) {
         self.log(|| format!("disk: {change:?}"));
+        self.note_unwanted_tasks(change);
         match change {
             RecordChange::Job(name, Some(job)) => self.check_job(name, job),
             RecordChange::Job(name, None) => {
@@ -171,15 +178,29 @@ impl Simulation {
         }
     }
 
+    /// Whether the cluster has had time to recover from the faults that heal.
+    pub(super) fn is_calm(&self) -> bool {
+        !self.is_chaotic && self.world.now > self.checks.repaired + MAX_DELAY
+    }
+
+    /// Whether a job can run on no host. A job's definition is written before its record.
+    fn is_stranded(&self, name: &JobName) -> bool {
+        self.store.specs.iter().any(|((job, _), spec)| job == name && self.lasting.is_stranded(spec))
+    }
+
     fn check_outcome(&mut self, name: &JobName, entry: &HistoryEntry) {
         let key = (name.clone(), entry.run);
         let is_avoidable = matches!(
             entry.outcome,
             Outcome::Missed(Reason::NoOffer | Reason::NoMaster | Reason::NoLeader | Reason::ClockJumped)
         );
-        if is_avoidable && !self.is_chaotic && self.world.now > self.checks.repaired + MAX_DELAY {
+        if is_avoidable && self.is_calm() && !self.is_stranded(name) {
             self.fail(format!("job {name} misses a run without need: {entry:?}"));
         }
+        if let (Outcome::Lost, Some(task)) = (entry.outcome, &entry.task) {
+            self.check_loss(task.id());
+        }
+
         match (entry.outcome, entry.run) {
             (Outcome::Missed(_), RunId::Due { series, number }) => {
                 let end =
@@ -324,7 +345,7 @@ impl Simulation {
         }
         let stored = self.store.jobs.values().flat_map(|job| &job.runs);
         let stored: BTreeSet<TaskId> = stored.filter_map(|run| Some(run.task.as_ref()?.id())).collect();
-        let running = self.tasks.keys().filter(|task| self.runs(task));
+        let running = self.tasks.keys().filter(|task| self.is_healthy(task));
         let orphans = running.filter(|task| !stored.contains(*task));
         errors.extend(orphans.map(|task| format!("{task:?} runs without a record")));
         if errors.is_empty() { Ok(()) } else { Err(errors.join("\n")) }
@@ -369,7 +390,7 @@ impl Simulation {
         })
     }
 
-    /// Whether a job that this one's due runs wait for is running, or was until a moment ago.
+    /// Whether a job that this one's due runs wait for is running, was until a moment ago, or waits for its host.
     fn has_busy_ancestor(&self, name: &JobName) -> bool {
         let parents =
             |name: &JobName| self.store.specs[&(name.clone(), self.store.jobs[name].config)].parents();
@@ -378,7 +399,7 @@ impl Simulation {
         while let Some(ancestor) = to_visit.pop() {
             let Some(job) = self.store.jobs.get(ancestor) else { continue };
             let has_just_ended = job.last_end + MAX_OFFER_DELAY > self.time_at(self.world.now);
-            if !job.runs.is_empty() || has_just_ended {
+            if !job.runs.is_empty() || has_just_ended || self.is_stranded(ancestor) {
                 return true;
             }
             if has_several_parents {
@@ -388,7 +409,7 @@ impl Simulation {
         false
     }
 
-    /// Whether a run may still wait for another run of its job, or for the end of its task.
+    /// Whether a run may still wait for its host, for another run of its job, or for the end of its task.
     fn may_wait(&self, name: &JobName, run: RunId) -> bool {
         let job = &self.store.jobs[name];
         let is_recent = |when: &Instant| *when + 2 * MAX_DELAY > self.world.now;
@@ -400,6 +421,7 @@ impl Simulation {
             });
         }
         let concurrent = self.store.specs.get(&(name.clone(), job.config)).is_some_and(|s| s.concurrent);
-        !concurrent && (!job.runs.is_empty() || self.checks.last_start.get(name).is_some_and(is_recent))
+        let is_busy = !job.runs.is_empty() || self.checks.last_start.get(name).is_some_and(is_recent);
+        !concurrent && is_busy || self.is_stranded(name)
     }
 }

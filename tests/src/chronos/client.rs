@@ -6,11 +6,14 @@ use ::chronos::api::schema::{Defaults, read_job};
 use ::chronos::logic::{Event, JobName, Request};
 use serde_json::{Value, json};
 
+use super::lasting::PINNED_HOST;
 use super::{ChronosEvent, Simulation};
 use crate::framework::simulation::Simulation as _;
 
 /// Jobs are numbered from 1, and depend only on jobs with lower numbers.
 const JOB_COUNT: usize = 6;
+/// In seeds with lasting faults, this job runs on one host only.
+const PINNED_JOB: usize = 1;
 
 #[derive(Default)]
 pub(super) struct Client {
@@ -25,7 +28,7 @@ fn name(number: usize) -> JobName {
 
 impl Simulation {
     pub(super) fn client_request(&mut self) {
-        if !self.is_chaotic {
+        if !self.is_chaotic && !self.lasting.is_working {
             return;
         }
         self.schedule_within(60_000, ChronosEvent::ClientRequest);
@@ -90,7 +93,12 @@ impl Simulation {
             return job;
         }
         let start = self.time() + std::time::Duration::from_secs(self.one_of(&[0, 60, 300]));
-        let (schedule, zone) = match self.below(7) {
+        let is_pinned = self.lasting.is_enabled && number == PINNED_JOB;
+        if is_pinned {
+            job["constraints"] = json!([["hostname", "EQUALS", format!("host{PINNED_HOST}")]]);
+        }
+        // The windows of the pinned job are short, since its descendants wait for them.
+        let (schedule, zone) = match self.below(if is_pinned { 3 } else { 7 }) {
             0 => (format!("R/{start}/PT20S"), ""),
             1 => (format!("R/{start}/PT45S"), ""),
             2 => (format!("R/{start}/PT1M"), ""),

@@ -34,6 +34,9 @@ impl Simulation {
         if self.world.masters.contains_key(&instance) {
             let is_current = self.world.is_current(instance, stream, &framework);
             self.log(|| format!("call on stream {stream}: {effect:?}"));
+            if is_current && let Effect::Kill { task, .. } = &effect {
+                self.check_kill(task);
+            }
             self.world.send_framework_call(instance, stream, &framework, session::scheduler_action(call));
             let launches = if let Effect::Accept { launches, .. } = effect { launches } else { Vec::new() };
             for launch in launches.into_iter().filter(|launch| !late.contains(&launch.task)) {
@@ -61,7 +64,10 @@ impl Simulation {
         let launch = known.launch.clone();
         self.check_start(&launch);
         let is_slow = self.is_chaotic && self.percent(20);
-        let pause = Duration::from_millis(self.below(if is_slow { 30_000 } else { 2_000 }));
+        let mut pause = Duration::from_millis(self.below(if is_slow { 30_000 } else { 2_000 }));
+        if self.lasting.is_working && self.percent(1) {
+            pause = self.begin_slow_pull(host);
+        }
         let happens = |event| SimEvent::Container(host, id.clone(), event);
         if self.is_chaotic && self.percent(2) {
             return self.world.after(pause, happens(ContainerEvent::Failed));
@@ -98,7 +104,7 @@ impl Simulation {
         let (host, kind) = (self.world.pick(HOSTS), self.below(100));
         if kind < 40 {
             self.world.master_fault(kind);
-        } else if self.world.chaotic && !(85..90).contains(&kind) {
+        } else if self.world.chaotic && !(85..90).contains(&kind) && !self.lasting.has_fault(host) {
             // A disk that refuses writes may lose the end of a task, which then remains unknown.
             self.world.host_fault(kind, host);
         }

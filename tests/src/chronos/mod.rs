@@ -5,7 +5,7 @@
 //! it at once. Their disk is slow, and may take minutes without a quorum. Their clocks are wrong, and jump forward and
 //! back by up to days. Calls are lost or late (`process`). Masters, agents and hosts fail (`cluster`). A client
 //! creates, changes, runs and deletes jobs all the time (`client`). Some seeds begin shortly before a change of the
-//! local time.
+//! local time. In others, some faults never heal (`lasting`), and the jobs must go on meanwhile (`progress`).
 //!
 //! `check` has the invariants: each due run starts once within its window, or is reported as missed. They are checked
 //! against the disk and the containers, never against the scheduler's memory. `mutations` removes one protection at a
@@ -14,8 +14,10 @@
 mod check;
 mod client;
 mod cluster;
+mod lasting;
 mod mutations;
 mod process;
+mod progress;
 mod seeds;
 
 use std::collections::BTreeMap;
@@ -83,6 +85,7 @@ struct Simulation {
     tasks: BTreeMap<TaskId, cluster::Task>,
     client: client::Client,
     checks: check::Checks,
+    lasting: lasting::Lasting,
 }
 
 impl Simulation {
@@ -105,6 +108,7 @@ impl Simulation {
             tasks: BTreeMap::new(),
             client: client::Client::default(),
             checks: check::Checks::default(),
+            lasting: lasting::Lasting::default(),
         };
         for event in [ChronosEvent::Elect, ChronosEvent::ClientRequest, ChronosEvent::Fault] {
             sim.schedule(0, event);
@@ -120,6 +124,23 @@ impl Simulation {
 
     fn time_at(&self, when: Instant) -> Time {
         Time::from_millis(when.micros() / 1000 + self.ahead)
+    }
+
+    /// Runs with faults, and then without.
+    fn run_until_healed(&mut self) -> Result<(), String> {
+        let chaos = Duration::from_millis(60_000 + self.below(900_000));
+        self.run_for(chaos)?;
+        self.end_faults();
+
+        let end = self.world.now + CALM_TIME;
+        while self.world.now < end {
+            self.run_for(CHECK_INTERVAL)?;
+            // An operator marks agents as gone whose hosts came back as other agents.
+            if self.world.agents.iter().all(|node| node.state.is_some()) {
+                self.world.mark_lost_agents_gone();
+            }
+        }
+        Ok(())
     }
 
     fn handle_own(&mut self, event: ChronosEvent) {
@@ -143,19 +164,14 @@ impl framework::simulation::Simulation for Simulation {
     const MANY: &'static str = "SIM_CHRONOS_COUNT";
     const MODULE: &'static str = "chronos::seeds";
 
-    /// Runs with faults, then without, and checks that each run started once or was reported.
+    /// Runs the faults, and checks that each run started once or was reported.
     fn run(&mut self) -> Result<(), String> {
-        let chaos = Duration::from_millis(60_000 + self.below(900_000));
-        self.run_for(chaos)?;
-        self.end_faults();
-        let end = self.world.now + CALM_TIME;
-        while self.world.now < end {
-            self.run_for(CHECK_INTERVAL)?;
-            // An operator marks agents as gone whose hosts came back as other agents.
-            if self.world.agents.iter().all(|node| node.state.is_some()) {
-                self.world.mark_lost_agents_gone();
-            }
+        if self.lasting.is_enabled {
+            self.run_with_lasting_faults()?;
+        } else {
+            self.run_until_healed()?;
         }
+
         self.checks.settle();
         self.run_for(Duration::from_secs(5))?;
         self.final_state()
@@ -166,7 +182,8 @@ impl framework::simulation::Simulation for Simulation {
     }
 
     fn counts(&self) -> [u64; 3] {
-        self.checks.counts
+        let [starts, missed, dependent] = self.checks.counts;
+        [starts, if self.lasting.is_enabled { self.lasting.progress.lost_runs } else { missed }, dependent]
     }
 
     fn handle(&mut self, event: framework::FrameworkEvent) {

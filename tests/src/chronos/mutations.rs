@@ -31,6 +31,10 @@ pub(super) enum Mutation {
     ForgottenBaselines,
     /// Tasks without a record aren't killed.
     SparedOrphans,
+    /// Runs on unreachable agents are never given up.
+    IgnoredLosses,
+    /// A run is given up although its agent has returned, unless its task has started.
+    IgnoredReturns,
 }
 
 impl Simulation {
@@ -70,7 +74,13 @@ impl Simulation {
         {
             (status.state, status.is_agent_gone) = (TaskState::Gone, false);
         }
-        event
+
+        let Event::Status(status) = &event else { return event };
+        match (self.mutation, status.state) {
+            (Some(Mutation::IgnoredLosses), TaskState::Unreachable | TaskState::Unknown) => Event::Tick,
+            (Some(Mutation::IgnoredReturns), TaskState::Staging) => Event::Tick,
+            _ => event,
+        }
     }
 }
 
@@ -102,8 +112,23 @@ mutations! {
     cursor_and_run_are_written_together: SplitRecords "has disappeared";
     calls_stay_in_order: ReorderedCalls "is doubled";
     windows_are_checked_after_the_write: LateLaunches "after its window" by 135;
-    unreachable_runs_are_not_relaunched: AssumedGone "is doubled" or "but is reported as missed" by 19;
+    unreachable_runs_are_not_relaunched: AssumedGone "is doubled" or "but is reported as missed" by 67;
     launched_runs_are_not_repeated: ForgottenLaunches "is doubled" by 109;
     parents_are_counted_on_disk: ForgottenBaselines "without a success";
     orphans_are_killed: SparedOrphans "without a record";
+}
+
+fn assert_breaks_with_lasting_faults(mutation: Mutation, expected: &str, known: &[u64]) {
+    let begin = |seed| Simulation::new(seed, Some(mutation)).with_lasting_faults();
+    assert_breaks(mutation, &[expected], known, begin);
+}
+
+#[test]
+fn runs_on_lost_hosts_are_given_up() {
+    assert_breaks_with_lasting_faults(Mutation::IgnoredLosses, "still waits for End", &[]);
+}
+
+#[test]
+fn runs_on_returned_hosts_are_kept() {
+    assert_breaks_with_lasting_faults(Mutation::IgnoredReturns, "its agent is back", &[6]);
 }

@@ -89,7 +89,7 @@ impl Simulation {
     }
 
     /// Ends a process. Another one leads soon.
-    fn end_process(&mut self, id: u64) {
+    pub(super) fn end_process(&mut self, id: u64) {
         let connection = self.processes.remove(&id).and_then(|process| process.connection);
         connection.into_iter().for_each(|connection| self.world.end_at_peer(connection.stream));
         if id == self.store.epoch {

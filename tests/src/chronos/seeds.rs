@@ -14,3 +14,11 @@ fn each_due_run_starts_once_or_is_reported_under_random_faults() {
     println!("{dependent} runs of jobs that depend on others");
     assert!(starts > 0 && (seeds < DEFAULT_SEEDS || missed > 0 && dependent > 0), "too little happened");
 }
+
+#[test]
+fn jobs_go_on_while_faults_last() {
+    let begin = |seed| Simulation::new(seed, None).with_lasting_faults();
+    let Some([seeds, events, starts, lost, dependent]) = seeds::run(DEFAULT_SEEDS, begin) else { return };
+    println!("{seeds} seeds: {events} events, {starts} tasks started, {lost} runs given up on lost hosts");
+    assert!(starts > 0 && (seeds < DEFAULT_SEEDS || lost > 0 && dependent > 0), "too little happened");
+}
