@@ -159,7 +159,8 @@ impl StuckApps {
 
         if self.outages_read.elapsed() > OUTAGE_INTERVAL {
             let with_closed = self.unlaunched.values().any(|since| since.elapsed() > RETURN_TIMEOUT);
-            self.outages = outages::fetch_for_wait(marathon, with_closed).await.unwrap_or_default();
+            self.outages =
+                decoration(outages::fetch_for_wait(marathon, with_closed).await).unwrap_or_default();
             self.outages_read = Instant::now();
         }
 

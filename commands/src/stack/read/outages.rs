@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use api::InstanceId;
 use api::definition::Definition;
-use client::{App, Marathon, Master, Optional as _, TaskList, decoration, escape};
+use client::{App, Marathon, Master, Optional as _, TaskList, escape};
 use command_line::print::{self, visible};
 use model::overview::AgentMoves;
 use model::volumes::VolumeList;
@@ -37,9 +37,9 @@ async fn fetch_down(master: &Master) -> client::Result<Outages> {
 }
 
 /// The outages that may explain a wait. Deactivated agents are certain to be among them only `with_closed`.
-pub(crate) async fn fetch_for_wait(marathon: &Marathon, with_closed: bool) -> Option<Outages> {
-    let master = decoration(Box::pin(marathon.registration(None)).await)?.master;
-    decoration(if with_closed { fetch_all(&master).await } else { fetch_down(&master).await })
+pub(crate) async fn fetch_for_wait(marathon: &Marathon, with_closed: bool) -> client::Result<Outages> {
+    let master = Box::pin(marathon.registration(None)).await?.master;
+    if with_closed { fetch_all(&master).await } else { fetch_down(&master).await }
 }
 
 /// The subjects that `find` reports as blocked by an agent that is down. Silent agents first get a few seconds to return.

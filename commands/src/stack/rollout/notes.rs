@@ -148,7 +148,7 @@ pub(super) async fn report_failure(
 ) {
     // Such an app has no output to show, and Marathon knows only that no offer fits.
     if app.progress.state == "waiting"
-        && let Some(outages) = Box::pin(outages::fetch_for_wait(marathon, true)).await
+        && let Some(outages) = decoration(Box::pin(outages::fetch_for_wait(marathon, true)).await)
         && let Some(blocker) = outages.find_required(app)
     {
         errors.insert(app.id.clone(), format!("{}: {blocker}", visible(&app.id)));

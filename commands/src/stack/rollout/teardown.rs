@@ -13,7 +13,7 @@ use client::{Accepted, Marathon, Master, app_path, escape, pod_path};
 use command_line::print::{self, visible};
 use compose::stack::Kind;
 use futures_util::future::join_all;
-use http::Method;
+use http::{Method, StatusCode};
 use model::overview::Networks;
 use tokio::time::Instant;
 
@@ -133,8 +133,10 @@ pub(crate) async fn run(clients: &Clients, name: &str, removal: &Removal) -> any
 
 /// Deletes a network, unless an agent that is down has addresses in it. The next `apply` then uses it again.
 async fn delete_network(master: &Master, key: &Key) -> anyhow::Result<()> {
-    if master.remove_network(&key.id).await.is_ok() {
-        return Ok(());
+    match master.remove_network(&key.id).await {
+        Ok(()) => return Ok(()),
+        Err(client::Error::Refused { status: StatusCode::CONFLICT, .. }) => {}
+        Err(_) => return retry(async || Ok(master.remove_network(&key.id).await?)).await,
     }
 
     let Networks { networks, .. } = master.networks().await?;
