@@ -89,7 +89,10 @@ pub async fn handle(
     request.headers_mut().insert(HOST, HeaderValue::from_static(HOST_NAME));
 
     let sent = api.tunnels.send(&api.handle, agent, rights, request, connection).await;
-    let (head, body) = sent.map_err(|why| tunnel_error(&id, why))?.into_parts();
+    let (head, body) = match sent {
+        Ok(response) => response.into_parts(),
+        Err(why) => return Err(tunnel_error(api, &id, why).await),
+    };
 
     let mut response = Response::new(Body::new(body));
     *response.status_mut() = head.status;
@@ -106,7 +109,8 @@ fn filter_headers(names: &[&str], headers: &HeaderMap) -> HeaderMap {
     kept.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
-fn tunnel_error(id: &str, why: TunnelError) -> ErrorResponse {
+/// Names a registered agent by its host.
+async fn tunnel_error(api: &Api, id: &str, why: TunnelError) -> ErrorResponse {
     let status = match why {
         TunnelError::Unknown => StatusCode::NOT_FOUND,
         TunnelError::Away | TunnelError::Stopped => StatusCode::SERVICE_UNAVAILABLE,
@@ -115,7 +119,11 @@ fn tunnel_error(id: &str, why: TunnelError) -> ErrorResponse {
         TunnelError::Late => StatusCode::GATEWAY_TIMEOUT,
         TunnelError::Broken => return ErrorResponse::new(StatusCode::BAD_GATEWAY, &why.to_string()),
     };
-    ErrorResponse::new(status, &format!("Agent '{}': {why}", id.escape_default()))
+
+    let view = api.handle.view().await.ok();
+    let agent = view.as_ref().and_then(|view| view.agents.get(id));
+    let name = agent.map_or(id, |agent| agent.facts.info.hostname.as_str());
+    ErrorResponse::new(status, &format!("Agent '{}': {why}", name.escape_default()))
 }
 
 #[cfg(test)]
