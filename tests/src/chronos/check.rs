@@ -402,7 +402,8 @@ impl Simulation {
             if !job.runs.is_empty() || has_just_ended || self.is_stranded(ancestor) {
                 return true;
             }
-            if has_several_parents {
+            // A queued parent may wait for its own parents.
+            if has_several_parents || self.checks.is_due_by_parents(job) {
                 to_visit.extend(parents(ancestor));
             }
         }
