@@ -24,6 +24,7 @@ pub enum Route {
 
 struct Failure {
     began: Instant,
+    app: App,
     route: Route,
     error: String,
 }
@@ -80,11 +81,12 @@ impl Clients {
         outages.iter().filter(|((failing, _), _)| *failing == app).map(|(_, since)| *since).min()
     }
 
-    /// The errors of the requests on these routes that began after this time.
-    pub fn failures_since(&self, start: Instant, routes: &[Route]) -> Vec<String> {
+    /// The errors of the requests for these apps on these routes that began after this time.
+    pub fn failures_since(&self, start: Instant, apps: &[App], routes: &[Route]) -> Vec<String> {
         let failures = self.history.failures.lock().or_fail("the history");
-        let recent =
-            failures.iter().filter(|failure| failure.began >= start && routes.contains(&failure.route));
+        let recent = failures.iter().filter(|failure| {
+            failure.began >= start && apps.contains(&failure.app) && routes.contains(&failure.route)
+        });
         recent.map(|failure| format!("after {:?}: {}", failure.began - start, failure.error)).collect()
     }
 }
@@ -109,7 +111,7 @@ fn send_requests(history: &History, app: App, route: Route, to: SocketAddr) {
             }
             Ok(_) => {}
             Err(error) => {
-                history.failures.lock().or_fail("the history").push(Failure { began, route, error });
+                history.failures.lock().or_fail("the history").push(Failure { began, app, route, error });
             }
         }
         thread::park_timeout(REQUEST_INTERVAL);

@@ -42,6 +42,7 @@ use self::cluster::System;
 pub(super) use self::cluster::{RECORD_PID, kill_service};
 use self::expected::Expected;
 use self::plan::Step;
+use self::workloads::App;
 
 /// Enough random steps for every kind.
 const SOAK_STEPS: u64 = 25;
@@ -112,7 +113,13 @@ impl Run {
             Step::ChangeAddress(target) => self.change_address(self.agent_of(target)),
         }
         self.converge();
-        let failures = self.clients.failures_since(start, step.hitless_routes());
+
+        // A stateful app on a host that is cut off serves nobody.
+        let mut serving = App::ALL.to_vec();
+        if self.expected.isolated().is_some() {
+            serving.retain(|app| !self.reachable_tasks(&[*app]).is_empty());
+        }
+        let failures = self.clients.failures_since(start, &serving, step.hitless_routes());
         assert!(failures.is_empty(), "requests failed during {step:?}: {failures:#?}");
 
         if step.needs_registry() {

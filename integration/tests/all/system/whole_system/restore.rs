@@ -41,7 +41,7 @@ impl Run {
         self.expected.is_restored = true;
         self.converge();
         assert_eq!(self.running_tasks(), tasks);
-        assert_eq!(self.clients.failures_since(start, &[Route::Vip]), [""; 0]);
+        assert_eq!(self.clients.failures_since(start, &App::ALL, &[Route::Vip]), [""; 0]);
 
         let problems = self.system.problems().or_fail("the problems");
         let is_unknown = |problem: &Problem| {
