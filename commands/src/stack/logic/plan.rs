@@ -129,6 +129,13 @@ impl Plan {
         self.stack.objects.iter().zip(&self.actions)
     }
 
+    /// Whether a failure of other services is no reason to hold an object back: it depends on none, and the plan replaces no
+    /// version, as after `down`.
+    pub fn is_independent(&self, object: &Object) -> bool {
+        self.dependencies.get(&object.id).is_none_or(BTreeSet::is_empty)
+            && !self.actions.iter().any(|action| matches!(action, Action::Update(_)))
+    }
+
     pub fn has_changes(&self) -> bool {
         let has_action = self.actions.iter().any(|action| !matches!(action, Action::Keep));
         has_action

@@ -148,11 +148,11 @@ async fn run_guarding(
     }
 
     // A scheduled service must not run rejected code: it is reverted before the apps, and updated only after them.
-    let scheduled: Vec<Step<'_>> =
-        selected(plan).filter(|(job, _)| job.definition.is_scheduled_service()).collect();
-    if plan.is_rollback {
-        send_scheduled(&clients.chronos, &scheduled).await?;
-    }
+    let (first, last): (Vec<Step<'_>>, Vec<Step<'_>>) = selected(plan)
+        .filter(|(job, _)| job.definition.is_scheduled_service())
+        .partition(|(job, _)| plan.is_rollback || plan.is_independent(job));
+    send_scheduled(&clients.chronos, &first).await?;
+
     for app in &plan.blockers {
         Box::pin(teardown::stop(marathon, app))
             .await
@@ -173,9 +173,7 @@ async fn run_guarding(
         ));
     }
 
-    if !plan.is_rollback {
-        send_scheduled(&clients.chronos, &recovery.admit(scheduled)).await?;
-    }
+    send_scheduled(&clients.chronos, &recovery.admit(last)).await?;
 
     let has_rerun_jobs = reruns && selected(plan).any(|(object, _)| object.one_shot);
     Ok(Outcome {

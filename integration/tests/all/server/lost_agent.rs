@@ -18,7 +18,8 @@ pub fn assert_stack_commands_go_on(site: &Site, server: &mut FreshHost, agent: &
     let running = || user.run("tepui compose ps --status=running --services");
 
     let web = json!({"image": format!("oci:{image}"), "command": "sleep 1000", "mem_limit": "32m", "stop_signal": "SIGKILL"});
-    let mut services = json!({"web": web, "api": web, "db": web});
+    let mut services = json!({"web": web, "api": web, "db": web, "report": web});
+    services["report"]["x-tepui-schedule"] = json!("30 2 1 1 *");
     services["api"]["depends_on"] = json!(["db"]);
     services["db"]["volumes"] = json!(["data:/data"]);
     let stack = json!({"name": "site", "services": services, "volumes": {"data": {}}});
@@ -43,5 +44,6 @@ pub fn assert_stack_commands_go_on(site: &Site, server: &mut FreshHost, agent: &
     user.run("tepui compose up -d web");
     assert_eq!(running(), "web");
     assert_fails("tepui apply", "/site/db: its agent h4 doesn't answer");
+    user.run("tepui job show site-report");
     user.run("tepui compose down");
 }
