@@ -86,7 +86,10 @@ fn problems_are_listed_first() {
 #[test]
 fn an_app_that_depends_on_others_waits_for_them() {
     let mut scheduler = Scheduler::new();
-    let apps = json!([{"id": "db", "cmd": "run 1"}, {"id": "web", "cmd": "run 1", "dependencies": ["db"]}]);
+    let apps = json!([
+        {"id": "db", "cmd": "run 1"}, {"id": "mail", "cmd": "run 1"},
+        {"id": "web", "cmd": "run 1", "dependencies": ["db"]},
+    ]);
     scheduler.put_group(json!({"id": "/", "groups": [{"id": "shop", "apps": apps}]})).unwrap();
     assert!(explain(&scheduler, "/shop/db").headline.contains("waits for an agent"));
     let waits = explain(&scheduler, "/shop/web").headline;

@@ -423,14 +423,25 @@ impl View {
         }
     }
 
-    /// The apps that the deployment changes before this one.
+    /// The unfinished apps of the deployment on which a held-back app depends.
     fn held_back_by(&self, id: &PathId, app: &AppState) -> Option<String> {
         let deployment = self.deployments.get(&app.record.rollout.as_ref()?.deployment)?;
         let mut steps = deployment.plan.steps.iter().skip(deployment.current_step);
-        let current_apps: Vec<&str> = steps.next()?.iter().map(|action| action.app.as_str()).collect();
-        let is_later =
-            !current_apps.contains(&id.as_str()) && steps.flatten().any(|action| action.app == *id);
-        is_later.then(|| current_apps.join(", "))
+        let mut awaited: Vec<&PathId> = steps.next()?.iter().map(|action| &action.app).collect();
+        if awaited.contains(&id) || !steps.flatten().any(|action| action.app == *id) {
+            return None;
+        }
+
+        // A deleted app has no dependencies, and waits for the whole step.
+        if let Some(goal) = &app.record.desired {
+            let groups = id.ancestors().filter_map(|group| self.groups.get(&group));
+            let paths =
+                Vec::from_iter(groups.flat_map(|group| &group.dependencies).chain(&goal.spec.dependencies));
+            let is_needed = |other: &&PathId| *other != id && paths.iter().any(|path| path.contains(other));
+            awaited = deployment.unfinished.keys().filter(is_needed).collect();
+        }
+        let names = Vec::from_iter(awaited.into_iter().map(PathId::as_str));
+        (!names.is_empty()).then(|| names.join(", "))
     }
 }
 
