@@ -3,9 +3,10 @@
 //! A replica's room is its base, the resources of its last task, and the growth that its scheduler has declared. Each is
 //! held whole or not at all. No offer contains a hold: the replica's launch adds it to any offer of its agent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::replicas::{AgentStanding, Need};
+use model::volumes::VolumeRecord;
 use model::{AgentId, FrameworkId, Resources, Role};
 
 use super::moves::{self, Rooms};
@@ -149,8 +150,15 @@ pub(super) fn may_hold(state: &State, framework: &FrameworkId) -> bool {
     }
 }
 
-/// The shares of an agent's replicas, and the rooms of its followers. Each replica first keeps what it had; within a pass
-/// the oldest comes first.
+/// The paths of the apps that have named volumes on an agent.
+fn apps_with_volumes<'a>(state: &'a State, agent: &AgentId) -> BTreeSet<&'a String> {
+    let paths = state.volume_work.paths_on(agent).into_iter().flatten();
+    let copies = paths.flat_map(|path| state.volumes.map.copies(path));
+    copies.filter(|copy| copy.agent_id == agent.as_str()).flat_map(VolumeRecord::tied_workloads).collect()
+}
+
+/// The shares of an agent's replicas, and the rooms of its followers. Each replica first keeps what it had. Within a pass,
+/// those with volumes on the agent come first, since they can't leave it, and then the oldest.
 fn share_out(budget: &mut Budget<'_>) -> (Vec<(ReplicaId, Share)>, Rooms) {
     let state = budget.state;
     let mut frameworks = BTreeMap::new();
@@ -165,6 +173,11 @@ fn share_out(budget: &mut Budget<'_>) -> (Vec<(ReplicaId, Share)>, Rooms) {
         } else {
             shares.push((id.clone(), share));
         }
+    }
+
+    if claimants.iter().any(|(_, _, share)| !share.is_live) {
+        let tied = apps_with_volumes(state, budget.agent);
+        claimants.sort_by_key(|(id, ..)| !tied.contains(&id.key.app));
     }
 
     for (_, row, share) in claimants.iter_mut().filter(|(_, row, _)| row.has_base) {

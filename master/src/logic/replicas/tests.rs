@@ -439,6 +439,27 @@ fn holds_precede_the_first_offer_of_a_new_leader_and_the_newest_lapse() {
 }
 
 #[test]
+fn replica_with_a_volume_keeps_its_room_on_a_shrunk_agent_before_older_ones() {
+    let mut cluster = Cluster::new();
+    cluster.call(RIVAL, SchedulerAction::Teardown);
+    let key = ReplicaKey { app: "/shop/store".to_owned(), ..key(1) };
+    assert!(cluster.launch(MARATHON, "store", "mem:100", Replica { key, definition: None }.to_label()));
+    cluster.crash(MARATHON, "store");
+    cluster.crash(MARATHON, "db1");
+
+    let volume = VolumeRecord {
+        path: "/shop/data".to_owned(),
+        agent_id: AGENT.to_owned(),
+        workloads: ["/shop/store".to_owned()].into(),
+        ..VolumeRecord::default()
+    };
+    cluster.registry.volumes.records.insert(1, volume);
+    let shrunk = cluster.fail_over(&cluster.registry, "mem:200;ports:[80-89]");
+
+    assert_eq!(shrunk.held(), parse("mem:100"));
+}
+
+#[test]
 fn running_tasks_outrank_a_restored_registry() {
     let mut cluster = Cluster::new();
     let outdated = cluster.registry.clone();
