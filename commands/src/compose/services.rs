@@ -543,7 +543,10 @@ async fn start(
     };
     let blocked = Box::pin(outages::find_blocked(&clients.master, &find)).await?;
     for (id, Blocker { host, .. }) in &blocked {
-        print::note(format_args!("{}: needs {host}, which is down; going on without it", visible(id)));
+        print::note(format_args!(
+            "{}: its agent {host} is down; going on with the other services",
+            visible(id)
+        ));
     }
 
     // After a start, a blocked app runs as soon as its agent is back. A restart at that time would be a surprise.

@@ -52,7 +52,7 @@ impl AbsentAgent {
     /// For what the agent has at the moment: an instance or addresses.
     fn holder(&self) -> Blocker {
         let host = &self.host;
-        self.blocker("", &format!("if the host is gone for good, run `tepui agents remove {host} --force`"))
+        self.blocker("", &format!("if the host is gone for good, run `tepui agents remove {host}`"))
     }
 }
 
