@@ -469,7 +469,7 @@ pub(super) enum Timer {
     Kill(InstanceId),
     /// The maintenance of an agent begins.
     Leave,
-    /// The state of instances that can't wait for the next sweep is requested again.
+    /// The state of unconfirmed instances is requested again, ahead of the next sweep.
     ReconcileUrgent,
     Sweep,
     /// REVIVE or SUPPRESS may be due.

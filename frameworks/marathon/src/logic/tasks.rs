@@ -151,17 +151,9 @@ impl State {
     }
 
     /// Requests missing statuses before the next sweep, since a new master answers only once an agent has reregistered.
-    /// A deployment waits for those of its instances, launches for those of lost ones, no other instance can take the place
-    /// of a resident one, and many of a restored backup are gone.
+    /// Until then deployments and replacements wait, and an instance's health may be unknown.
     pub(super) fn reconcile_urgent(&self, out: &mut Vec<Effect>) {
-        let unconfirmed = self.instances.iter().filter(|(id, instance)| {
-            !instance.is_confirmed(self.session)
-                && (self.rollout(&id.app).is_some()
-                    || instance.awaits_ports()
-                    || instance.is_unreachable()
-                    || instance.record.reservation.is_some()
-                    || self.precedes_restore(id))
-        });
+        let unconfirmed = self.instances.iter().filter(|(_, instance)| !instance.is_confirmed(self.session));
         let tasks: Vec<_> = unconfirmed.flat_map(tasks_and_agent).collect();
         if !tasks.is_empty() {
             self.search_survivors(out);

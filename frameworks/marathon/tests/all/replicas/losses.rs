@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use marathon::logic::{Launch, PathId};
+use marathon::logic::{Effect, Launch, PathId};
 use model::replicas::AgentStanding;
 use model::{AgentId, TaskState};
 use serde_json::{Value, json};
@@ -59,6 +59,19 @@ fn new_leader_keeps_the_replacement_also_with_records_of_an_earlier_release() {
 
         assert!(fixture.scheduler.stored.instances.values().all(|instance| !instance.is_stopping()));
     }
+}
+
+#[test]
+fn new_leader_asks_again_within_seconds_for_each_instance_without_a_status() {
+    let (fixture, old, new) = moved();
+    let mut fixture = fixture.fail_over();
+    fixture.report(&old, TaskState::Unreachable);
+
+    let asked = fixture.scheduler.wait(3).into_iter().find_map(|effect| match effect {
+        Effect::Reconcile(tasks) => Some(tasks),
+        _ => None,
+    });
+    assert_eq!(asked, Some(vec![(new.id.task_id(), AgentId::new("a1"))]));
 }
 
 #[test]
