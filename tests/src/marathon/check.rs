@@ -121,8 +121,9 @@ impl Simulation {
         let stays = |id: &InstanceId| self.store.instances.get(id).is_some_and(|i| !is_stopping(i));
         let others = self.tasks.iter().filter(|(other, _)| *other != id && other.app == *app && stays(other));
         let mut floor = bounds(&goal).0;
-        // A restart stops each replica first, since its successor takes over its root.
-        if goal.roots.is_some() && self.tasks.get(id).is_some_and(|task| task.config != goal.config) {
+        // A restart and its rollback stop each replica first, since its successor takes over its root.
+        let roots = Some(goal.roots.unwrap_or(goal.config).to_string());
+        if self.tasks.get(id).is_some_and(|task| task.config != goal.config && task.roots == roots) {
             floor = floor.min(count(&goal).saturating_sub(1));
         }
         // While the health checker is broken, Marathon can't know which running instances serve.

@@ -31,6 +31,8 @@ pub(super) struct Task {
     pub config: ConfigId,
     pub spec: SharedSpec,
     pub reservation: Option<ReservationId>,
+    /// The config that began its root, if it keeps one.
+    pub roots: Option<String>,
     /// Host and containers of the tasks, once there is one.
     pub containers: Option<(usize, Vec<ContainerId>)>,
     /// Time from which all of them serve; none if one never does.
@@ -108,6 +110,7 @@ impl Simulation {
                     config: launch.instance.config,
                     spec: launch.spec.clone(),
                     reservation: launch.instance.reservation_id(&launch.id),
+                    roots: launch.replica.as_ref().and_then(|replica| replica.definition.clone()),
                     containers: None,
                     serves_from: None,
                     ready_from: None,
