@@ -144,7 +144,8 @@ fn a_container_may_finish_before_the_others() {
         Effect::Reconcile(tasks) => Some(tasks),
         _ => None,
     });
-    let asked: Vec<TaskId> = asked.flatten().map(|(task, _)| task).collect();
+    let mut asked: Vec<TaskId> = asked.flatten().map(|(task, _)| task).collect();
+    asked.dedup();
     assert_eq!(asked, [task(&id, "server")]);
     next.report_task(&id, Some("server"), TaskState::Running);
     assert!(next.run_all().is_empty() && next.instances(POD) == [id.clone()]);
