@@ -133,8 +133,8 @@ mutations! {
     calls_stay_in_order: ReorderedCalls "without a record";
     released_apps_stay_released: ForgottenReleases "active goal";
     kills_are_resent: SingleKills "tasks instead of";
-    orphans_are_killed: SparedOrphans "records" by 481;
-    agents_reregister_late_with_a_new_master: SingleReconciliation "records" by 1397;
+    orphans_are_killed: SparedOrphans "records" by 409;
+    agents_reregister_late_with_a_new_master: SingleReconciliation "records" by 245;
     task_ids_are_never_reused: ReusedTaskIds "twice";
     health_is_unknown_after_failover: AssumedHealth "others serve" by 2;
 }
