@@ -203,7 +203,7 @@ fn has_unlaunched(app: &App) -> bool {
     launched.count() as u64 + app.progress.finished < app.instances
 }
 
-/// Whether an app that has `waited` for its absent agent won't start unless somebody acts.
+/// Whether an app that has `waited` for its absent agent needs an operator to start.
 fn is_final(absence: Absence, app: &App, waited: Duration) -> bool {
     match absence {
         Absence::Lost => true,

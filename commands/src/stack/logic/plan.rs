@@ -129,7 +129,7 @@ impl Plan {
         self.stack.objects.iter().zip(&self.actions)
     }
 
-    /// Whether a failure of other services is no reason to hold an object back: it depends on none, and the plan replaces no
+    /// Whether an object can be deployed even if other services fail: it has no dependencies, and the plan replaces no
     /// version, as after `down`.
     pub fn is_independent(&self, object: &Object) -> bool {
         self.dependencies.get(&object.id).is_none_or(BTreeSet::is_empty)

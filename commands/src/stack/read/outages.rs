@@ -78,7 +78,7 @@ pub(crate) async fn require_responsive(master: &Master, apps: &[App]) -> anyhow:
     Ok(())
 }
 
-/// The instances and runs on agents that are down. Nobody can confirm that they have stopped.
+/// The instances and runs on agents that are down. They may still be running.
 #[derive(Default)]
 pub(crate) struct Unconfirmed {
     outages: Outages,

@@ -5,7 +5,7 @@
 //! reports it again. With `inactiveAfterSeconds` of 60, an instance that is lost at 12:00:00 is given up at 12:01:00, also
 //! by a leader that is elected in between. A leader that is elected a week later loads it as given up.
 //!
-//! Whoever asks what an app has, uses [`counted_instances`]. An instance that is given up may still run, so these rules
+//! Readers list the instances of an app with [`counted_instances`]. An instance that is given up may still run, so these rules
 //! include it on purpose:
 //!
 //! - it keeps its replica number, its volumes, its chosen addresses and its claims;
