@@ -23,6 +23,7 @@ use tokio::time::{Instant, timeout_at};
 use super::project::Scope;
 use super::start_order::{StartOrder, Step};
 use crate::job::run::run_once;
+use crate::stack::logic::broken::WaitLimits;
 use crate::stack::logic::outages::{Blocker, Outages};
 use crate::stack::logic::target::{Target, Wait};
 use crate::stack::read::feed::Feed;
@@ -423,7 +424,9 @@ async fn launch_in_order(
                 targets.retain(|id, _| !blocked.contains_key(id));
                 let mut feed = Feed::new(marathon, &scope.stack);
                 let mut failures =
-                    Box::pin(watch::follow_each(&mut feed, targets, Wait::Replaced, None)).await?.failures;
+                    Box::pin(watch::follow_each(&mut feed, targets, Wait::Replaced, WaitLimits::default()))
+                        .await?
+                        .failures;
 
                 for App { id, .. } in apps {
                     let blockage = blocked.get(id).map(|blocker| format!("{}: {blocker}", visible(id)));

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use api::PathId;
-use client::StackStatus;
+use client::{App, StackStatus};
 use compose::stack::{Kind, Object};
 use model::stacks::{INTERRUPTED, NOT_FINISHED, StackRecord};
 
@@ -15,6 +15,7 @@ use super::plan::{Action, Plan};
 use super::release::Release;
 use super::restarts::is_scaling;
 use super::snapshot::Snapshot;
+use super::target::Target;
 use super::verdict::{Demand, Evidence, Verdict, judge, without_finished_deployments};
 
 /// How long a deploy waits for an excused service, which it may have repaired.
@@ -74,13 +75,45 @@ impl Broken {
     }
 
     /// When to give up on these services. It leaves time for the rest, since a timeout would fail the whole deploy.
-    pub fn wait_end(&self, ids: &BTreeSet<String>, now: Instant) -> Option<Instant> {
+    pub fn wait_limits(&self, ids: &BTreeSet<String>, need: Need, now: Instant) -> WaitLimits {
         if !self.limits_wait || !ids.is_subset(&self.excused) {
-            return None;
+            return WaitLimits::default();
         }
-        let time_left =
-            self.deadline.map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(now));
-        Some(now + RECOVERY_TIMEOUT.min(time_left / 2))
+
+        let halfway = self.deadline.map(|deadline| now + deadline.saturating_duration_since(now) / 2);
+        let soon = now + RECOVERY_TIMEOUT;
+        let failing = Some(halfway.map_or(soon, |halfway| halfway.min(soon)));
+        // Docker: `depends_on` waits for as long as a dependency is starting.
+        let starting = if need == Need::Dependency { halfway } else { failing };
+        WaitLimits { failing, starting }
+    }
+}
+
+/// Why a deploy waits for broken services.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Need {
+    /// Other changes can be sent only once they work.
+    Dependency,
+    /// Only the command's result depends on them.
+    Result,
+}
+
+/// When a wait gives up on a service that doesn't work yet. `None` is never.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct WaitLimits {
+    failing: Option<Instant>,
+    /// For a service whose instances have all been launched, and haven't failed during the wait.
+    starting: Option<Instant>,
+}
+
+impl WaitLimits {
+    pub fn is_reached(&self, app: &App, target: &Target, now: Instant) -> bool {
+        let launched = app
+            .new_instances()
+            .filter(|task| matches!(task.state.as_str(), "TASK_STAGING" | "TASK_STARTING" | "TASK_RUNNING"));
+        let is_starting = launched.count() as u64 >= app.instances && target.failures.is_empty();
+        let limit = if is_starting { self.starting } else { self.failing };
+        limit.is_some_and(|limit| now >= limit)
     }
 }
 
@@ -341,10 +374,34 @@ mod tests {
     fn the_wait_for_an_excused_service_ends_before_the_timeout() {
         let now = Instant::now();
         let mut broken = Broken { excused: ids(&["/db"]), limits_wait: true, ..Broken::default() };
-        assert_eq!(broken.wait_end(&ids(&["/db"]), now), Some(now + RECOVERY_TIMEOUT));
-        assert_eq!(broken.wait_end(&ids(&["/db", "/web"]), now), None);
+        let limit = |broken: &Broken, names| broken.wait_limits(&ids(names), Need::Result, now).failing;
+        assert_eq!(limit(&broken, &["/db"]), Some(now + RECOVERY_TIMEOUT));
+        assert_eq!(limit(&broken, &["/db", "/web"]), None);
 
         broken.deadline = Some(now + Duration::from_secs(4));
-        assert_eq!(broken.wait_end(&ids(&["/db"]), now), Some(now + Duration::from_secs(2)));
+        assert_eq!(limit(&broken, &["/db"]), Some(now + Duration::from_secs(2)));
+    }
+
+    #[test]
+    fn a_slow_dependency_is_awaited_until_it_fails() {
+        let now = Instant::now();
+        let broken = Broken { excused: ids(&["/db"]), limits_wait: true, ..Broken::default() };
+        let gives_up = |need, state: &str, target: &Target| {
+            let app = view(&json!({"instances": 1, "tasks": [{"state": state}]}));
+            broken.wait_limits(&ids(&["/db"]), need, now).is_reached(
+                &app,
+                target,
+                now + 10 * RECOVERY_TIMEOUT,
+            )
+        };
+
+        let mut target = Target::default();
+        assert!(!gives_up(Need::Dependency, "TASK_RUNNING", &target));
+        assert!(!gives_up(Need::Dependency, "TASK_STAGING", &target));
+        assert!(gives_up(Need::Dependency, "TASK_UNREACHABLE", &target));
+        assert!(gives_up(Need::Result, "TASK_RUNNING", &target));
+
+        target.failures.insert("2027".to_owned());
+        assert!(gives_up(Need::Dependency, "TASK_RUNNING", &target));
     }
 }

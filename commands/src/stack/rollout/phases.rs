@@ -11,6 +11,7 @@ use super::{
     Started, Step, deploy, early_starters, host_network, run_jobs, selected, stop_predecessors, watch,
 };
 use crate::stack::Clients;
+use crate::stack::logic::broken::Need;
 use crate::stack::logic::plan::Plan;
 use crate::stack::logic::succession::Predecessor;
 use crate::stack::logic::target::{Target, Wait};
@@ -68,7 +69,7 @@ impl<'a> Phases<'a> {
             let blockers: BTreeSet<String> =
                 waiting.iter().flat_map(|step| self.recovery.blockers(*step)).collect();
             let targets = blockers.iter().map(|id| self.target(id, None)).collect();
-            Box::pin(self.recovery.await_apps(targets)).await?;
+            Box::pin(self.recovery.await_apps(targets, Need::Dependency)).await?;
 
             let admitted = self.recovery.admit(waiting);
             self.feed.reset();
@@ -133,7 +134,7 @@ impl<'a> Phases<'a> {
         }
         self.recovery.record(&ids, BTreeMap::new())?;
 
-        apps.extend(Box::pin(self.recovery.await_apps(excused)).await?);
+        apps.extend(Box::pin(self.recovery.await_apps(excused, Need::Result)).await?);
         self.started.retain(|id, _| !self.recovery.shortfall.failures.contains_key(id));
         Box::pin(host_network::watch_replicas(
             &clients.marathon,

@@ -10,7 +10,7 @@ use compose::stack::Kind;
 
 use super::{Step, relaunch, watch};
 use crate::stack::Clients;
-use crate::stack::logic::broken::{Shortfall, blockers, needs_dependencies};
+use crate::stack::logic::broken::{Need, Shortfall, blockers, needs_dependencies};
 use crate::stack::logic::outages::Outages;
 use crate::stack::logic::plan::Plan;
 use crate::stack::logic::target::{Target, Wait};
@@ -72,7 +72,11 @@ impl<'a> Recovery<'a> {
     }
 
     /// Waits until each app among `targets` works or has failed, and returns those that work.
-    pub async fn await_apps(&mut self, mut targets: BTreeMap<String, Target>) -> anyhow::Result<Vec<App>> {
+    pub async fn await_apps(
+        &mut self,
+        mut targets: BTreeMap<String, Target>,
+        need: Need,
+    ) -> anyhow::Result<Vec<App>> {
         let is_job = |id: &String| self.plan.steps().any(|(job, _)| job.kind == Kind::Job && job.id == *id);
         targets.retain(|id, _| !is_job(id) && !self.shortfall.failures.contains_key(id));
         let awaited: BTreeSet<String> = targets.keys().cloned().collect();
@@ -89,9 +93,9 @@ impl<'a> Recovery<'a> {
             }
         }
 
-        let until = self.plan.broken.wait_end(&awaited, Instant::now());
+        let limits = self.plan.broken.wait_limits(&awaited, need, Instant::now());
         let watch::Results { mut apps, mut failures } =
-            Box::pin(watch::follow_each(&mut feed, targets, self.wait, until)).await?;
+            Box::pin(watch::follow_each(&mut feed, targets, self.wait, limits)).await?;
         apps.retain(|app| awaited.contains(&app.id) && !failures.contains_key(&app.id));
 
         let find_silent = |outages: &Outages| {

@@ -11,6 +11,7 @@ use super::notes::{Notes, report_failure};
 use crate::app::pulls::Pulls;
 use crate::app::status;
 use crate::app::stuck::StuckApps;
+use crate::stack::logic::broken::WaitLimits;
 use crate::stack::logic::target::{Target, Wait, WaitState};
 use crate::stack::logic::verdict::without_finished_deployments;
 use crate::stack::read::feed::Feed;
@@ -65,14 +66,14 @@ pub(super) async fn follow(
     Ok(apps)
 }
 
-/// Like [`follow`], but a failure ends only the wait for that target. Those that are pending at the time `until` fail too.
+/// Like [`follow`], but a failure ends only the wait for that target. A target that is pending at its limit fails too.
 pub(crate) async fn follow_each(
     feed: &mut Feed<'_>,
     targets: BTreeMap<String, Target>,
     wait: Wait,
-    until: Option<Instant>,
+    limits: WaitLimits,
 ) -> anyhow::Result<Results> {
-    Box::pin(observe(feed, targets, wait, End::EachTarget { until })).await
+    Box::pin(observe(feed, targets, wait, End::EachTarget(limits))).await
 }
 
 #[derive(Default)]
@@ -87,7 +88,7 @@ pub(crate) struct Results {
 #[derive(Clone, Copy)]
 enum End {
     FirstFailure,
-    EachTarget { until: Option<Instant> },
+    EachTarget(WaitLimits),
 }
 
 async fn observe(
@@ -174,10 +175,11 @@ async fn observe(
         match end {
             End::FirstFailure if has_new_error => pending.clear(),
             End::FirstFailure => {}
-            End::EachTarget { until } => {
-                let is_overdue = until.is_some_and(|until| now >= until);
-                for app in pending.extract_if(.., |app| is_overdue || (has_new_error && app.progress.is_held))
-                {
+            End::EachTarget(limits) => {
+                let is_given_up = |app: &mut &App| {
+                    limits.is_reached(app, &targets[&app.id], now) || (has_new_error && app.progress.is_held)
+                };
+                for app in pending.extract_if(.., is_given_up) {
                     let why = format!("it isn't ready: {}", status::progress(app));
                     report_failure(marathon, app, &targets[&app.id], &why, &mut errors).await;
                 }
