@@ -234,17 +234,17 @@ fn draft(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Findi
         requirements::check_agents(&stack, agents, !facts.is_joined, &mut findings);
     }
 
+    let skipped = source.project().map(|project| options.selection.skipped(project, &stack));
+    let skipped = skipped.transpose()?.unwrap_or_default();
     let hosts = Hosts::new(facts, &stack, options.settings.hosts.clone())?;
     let cluster = placement::Cluster { snapshot, agents, records, hosts: &hosts };
-    let placed = placement::place(&mut stack, cluster, options.force, &mut findings);
+    let placed = placement::place(&mut stack, &skipped, cluster, options.force, &mut findings);
 
     let directories = project_files::list(&stack, source.project());
     let secrets = secrets::resolve(facts, &mut stack, &mut findings)?;
 
     let nodes = if let Source::Native(native) = source { native.nodes.as_slice() } else { &[] };
     let located = Located { stack: &stack, nodes };
-    let skipped = source.project().map(|project| options.selection.skipped(project, &stack));
-    let skipped = skipped.transpose()?.unwrap_or_default();
     let mut changes = dry_run::compare(facts, located, &skipped, &secrets, &mut findings)?;
     if placed.unpin_changed(&mut stack, &changes) {
         let located = Located { stack: &stack, nodes };

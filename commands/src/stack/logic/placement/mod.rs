@@ -6,7 +6,7 @@
 //! A set stays where its data is, or where it runs. A new one that uses its host goes to the stack's home agent: that of
 //! the other such sets, unless another agent has more of its host paths.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::definition::Definition;
 use client::Agent;
@@ -200,8 +200,14 @@ impl<'a> Cluster<'a> {
 }
 
 /// Finds the agent of each placement set, pins the members that need it, and lists the volumes to create.
-/// A set that can't be placed adds an error to `findings`.
-pub(crate) fn place(stack: &mut Stack, cluster: Cluster<'_>, force: bool, findings: &mut Findings) -> Placed {
+/// A set that can't be placed adds an error to `findings`, or a note if all its members are `skipped`.
+pub(crate) fn place(
+    stack: &mut Stack,
+    skipped: &BTreeSet<usize>,
+    cluster: Cluster<'_>,
+    force: bool,
+    findings: &mut Findings,
+) -> Placed {
     let Cluster { snapshot, agents, records, hosts } = cluster;
     let sets = stack.placement_sets.clone();
     let users = stack.host_users.clone();
@@ -240,6 +246,10 @@ pub(crate) fn place(stack: &mut Stack, cluster: Cluster<'_>, force: bool, findin
             Err(PlacementError::Obstacle(Obstacle::Lost(copy)))
                 if has_errors && replica_of(&copy.path).is_some() =>
             {
+                continue;
+            }
+            Err(error) if set.members.iter().all(|member| skipped.contains(member)) => {
+                findings.notes.push(set.location.problem(error.describe(records)));
                 continue;
             }
             Err(error) => {

@@ -54,6 +54,7 @@ fn placed_by(records: &Records, agents: &[AgentState], pinned: Option<&str>, for
     let snapshot = &snapshot(json!(Vec::from_iter(deployed)));
     let new = place(
         &mut stack,
+        &BTreeSet::new(),
         Cluster { snapshot, agents, records, hosts: &Hosts::default() },
         force,
         &mut findings,
@@ -100,6 +101,7 @@ fn replacement_of_a_volume_is_created_beside_it() {
     stack.placement_sets.push(PlacementSet { members: vec![0], volumes, ..PlacementSet::default() });
     let placed = place(
         &mut stack,
+        &BTreeSet::new(),
         Cluster {
             snapshot: &deployed,
             agents: &agents,
@@ -164,7 +166,7 @@ fn on_host(
     let mut findings = Findings::default();
     let cluster =
         Cluster { snapshot: &snapshot(deployed), agents: &agents, records: &Records::default(), hosts };
-    place(&mut stack, cluster, force, &mut findings);
+    place(&mut stack, &BTreeSet::new(), cluster, force, &mut findings);
     let pins = stack.objects.iter().filter_map(|object| object.definition.pinned_host());
     findings.errors.first().map_or_else(|| Vec::from_iter(pins).join(" "), |error| error.message.clone())
 }
@@ -203,4 +205,28 @@ fn data_in_a_host_path_is_found_after_down_and_left_only_by_force() {
     assert!(place("/db", "gone", false).contains("/db has its data in /srv/x on gone"));
     assert!(place("/renamed", "gone", false).contains("/renamed has its data in /srv/x on gone"));
     assert_eq!(place("/db", "gone", true), "a2");
+}
+
+#[test]
+fn a_missing_volume_blocks_only_a_deploy_that_includes_its_service() {
+    let errors_and_notes = |skipped: &[usize]| {
+        let mut stack = stack(json!([{"id": "/db"}, {"id": "/web"}]));
+        let volume =
+            Volume { path: "/data".to_owned(), external: true, backup: None, location: Location::default() };
+        stack.placement_sets.push(PlacementSet {
+            members: vec![0],
+            volumes: vec![volume],
+            ..PlacementSet::default()
+        });
+        let agents = &[agent("a1", 1024, &[])];
+        let snapshot = &snapshot(json!([]));
+        let cluster = Cluster { snapshot, agents, records: &records(agents), hosts: &Hosts::default() };
+
+        let mut findings = Findings::default();
+        place(&mut stack, &skipped.iter().copied().collect(), cluster, false, &mut findings);
+        [findings.errors.len(), findings.notes.len()]
+    };
+
+    assert_eq!(errors_and_notes(&[1]), [1, 0]);
+    assert_eq!(errors_and_notes(&[0]), [0, 1]);
 }
