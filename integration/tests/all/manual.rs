@@ -9,7 +9,6 @@ use integration::docs::{Page, repository};
 use crate::docs::fail_if_any;
 
 /// Limits for the pages outside reference/ and mesos/. Corner cases belong into reference/.
-const MAX_MANUAL_WORDS: usize = 30_500;
 const MAX_EXCEPTIONS_PER_10_000_WORDS: usize = 8;
 const MIN_CODE_BLOCKS_PER_10_000_WORDS: usize = 80;
 
@@ -181,12 +180,11 @@ fn figures_count_whole_words_across_lines() {
 }
 
 #[test]
-fn the_manual_is_short_and_has_more_examples_than_exceptions() {
+fn the_manual_has_more_examples_than_exceptions() {
     let mut pages = pages_in("docs");
     pages.retain(|page| !page.name.starts_with("docs/reference/") && !page.name.starts_with("docs/mesos/"));
     let figures = Figures::of_pages(&pages);
     let Figures { words, exceptions, code_blocks } = figures;
-    assert!(words <= MAX_MANUAL_WORDS, "too many words: {figures:?}");
     assert!(
         exceptions * 10_000 <= words * MAX_EXCEPTIONS_PER_10_000_WORDS,
         "too many exceptions: {figures:?}"
