@@ -14,6 +14,7 @@ use serde::Serialize;
 
 use crate::config::{ContainerDir, RuntimeConfig};
 use crate::host::Host;
+use crate::isolators::apparmor;
 use crate::kernel::linux::Linux;
 use crate::launch_request::{LaunchRequest, MAX_LAUNCH_REQUEST};
 use crate::liveness::{self, KeeperState, wait_until};
@@ -109,6 +110,7 @@ impl Runtime {
         plan::check(spec).map_err(failed)?;
         let parents = self.find_parents(spec).map_err(failed)?;
         let outer_cgroup = self.outer_cgroup(spec).map_err(failed)?;
+        apparmor::load_for(spec);
         let directory = self.config.directory(&spec.id);
         make_dir(&directory, &spec.id)?;
         let config = self.config.clone();

@@ -62,7 +62,7 @@ const SERVICE_KEYS: &[Row] = &[
     works("cap_add cap_drop dns_opt group_add links profiles", TEXTS),
     works("expose", TEXTS).remark("it opens nothing, and only tells the ingress a port"),
     works("security_opt", TEXTS)
-        .remark("a warning for AppArmor and seccomp profiles, and a note for SELinux labels"),
+        .remark("a warning for custom AppArmor and seccomp profiles, and a note for SELinux labels"),
     works("dns dns_search", OneOrList(&Text)),
     works("tmpfs", OneOrList(&Text)).remark("a warning for options such as `suid`"),
     works("labels sysctls", LABELS),

@@ -1,6 +1,7 @@
 //! Isolation of a container, with one file per feature.
 use std::path::{Path, PathBuf};
 
+pub(crate) mod apparmor;
 pub(crate) mod capabilities;
 pub mod devices;
 pub(crate) mod filesystem;

@@ -27,7 +27,7 @@ use super::{
 use crate::cgroups::Cgroups;
 use crate::config::ContainerDir;
 use crate::init;
-use crate::isolators::{namespaces, rlimits};
+use crate::isolators::{apparmor, namespaces, rlimits};
 use crate::kernel::Mounts;
 use crate::kernel::linux::{self, Linux};
 use crate::launch_request::LaunchRequest;
@@ -115,6 +115,8 @@ impl Builder<'_> {
         let drivers_in_dev = drivers::open_for_dev(spec)?;
         let log = File::open(config.directory(&spec.id).join(ContainerDir::LOG));
         let log = log.or_failure(Stage::Build, "can't open the keeper's log")?;
+        // Only now, since the network's plugins and ldconfig are programs of the host.
+        apparmor::enter_on_exec(spec);
 
         // From here on no file of the host can be reached by a path.
         let lifted = bundle.enter().or_failure(Stage::Rootfs, BUNDLE_FAILED)?;

@@ -17,7 +17,7 @@ use super::process::{self, Action, ContainerProcess, Function, Role, Stdio};
 use super::{stdio, user, userns};
 use crate::cgroups::Cgroups;
 use crate::init;
-use crate::isolators::{namespaces, rlimits};
+use crate::isolators::{apparmor, namespaces, rlimits};
 use crate::kernel::linux;
 use crate::outcome::{Failure, FailureKind, OrFailure, Stage};
 use crate::plan::{self, ExecUser};
@@ -93,6 +93,7 @@ impl Joiner<'_> {
                 .or_failure(Stage::Build, "failed to change the owner of the command's pipes")?;
         }
 
+        apparmor::join_on_exec(self.container.pid);
         rustix::process::setsid().or_failure(Stage::Build, "can't leave the keeper's session")?;
         join_namespaces(self.container).or_failure(Stage::Build, "can't join the container's namespaces")?;
         let process = ContainerProcess {

@@ -221,6 +221,9 @@ pub struct ContainerSpec {
     /// Shows all device nodes of the host, and hides or protects nothing of `/proc` and `/sys`.
     #[serde(default)]
     pub exposes_host: bool,
+    /// It starts without the AppArmor profile of containers, so the host's profiles attach to its programs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_apparmor_unconfined: bool,
     /// Resource limits of the process itself; hard limits above the caller's own may be refused.
     pub rlimits: Vec<Rlimit>,
     /// It has a `/dev/shm` of its own even in the IPC namespace of the host or of another container.
@@ -267,6 +270,7 @@ impl ContainerSpec {
     /// kernel's settings (`docker run --privileged`). Only the namespaces and the limits stay.
     pub fn make_privileged(&mut self) {
         self.exposes_host = true;
+        self.is_apparmor_unconfined = true;
         self.effective = None;
         let isolation = &mut self.isolation;
         isolation.controllers.remove(&Controller::Devices);
@@ -323,6 +327,7 @@ impl ContainerSpec {
             capabilities: Capability::defaults(),
             effective: None,
             exposes_host: false,
+            is_apparmor_unconfined: false,
             rlimits: Vec::new(),
             has_own_shm: false,
             shm_bytes: 64 << 20,

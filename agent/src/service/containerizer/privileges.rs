@@ -38,6 +38,7 @@ pub(super) fn grant(config: &Config, task: &v1::TaskInfo, spec: &mut ContainerSp
     spec.isolation.socketcall = options.socketcall;
     spec.isolation.seccomp &= !options.unconfined;
     spec.isolation.no_new_privileges |= options.no_new_privileges;
+    spec.is_apparmor_unconfined = options.is_apparmor_unconfined;
 
     let parse_all =
         |list: Vec<Wire>| list.into_iter().map(parse).collect::<Result<BTreeSet<Capability>, _>>();
@@ -223,6 +224,16 @@ mod tests {
         defaults.privileges.allow_privileged = true;
         let isolation = granted(&defaults, &task).unwrap().isolation;
         assert!(isolation.seccomp && isolation.socketcall);
+    }
+
+    #[test]
+    fn apparmor_unconfined_needs_no_permission() {
+        let mut task = task(None, None, &[]);
+        assert!(!granted(&defaults(), &task).unwrap().is_apparmor_unconfined);
+        let option =
+            v1::Parameter { key: "security-opt".to_owned(), value: "apparmor:unconfined".to_owned() };
+        task.container.as_mut().unwrap().docker.as_mut().unwrap().parameters.push(option);
+        assert!(granted(&defaults(), &task).unwrap().is_apparmor_unconfined);
     }
 
     /// threats K28: a task gets the rights of the host's root only if the operator allows it.

@@ -58,6 +58,8 @@ pub enum Behaviour {
     NominalCpus,
     /// The service joins the shared networks that its deployed definition doesn't have.
     SharedNetworks,
+    /// `apparmor=unconfined` applies.
+    AppArmorUnconfined,
 }
 
 impl Behaviour {
@@ -84,6 +86,7 @@ impl Behaviour {
             | Self::LowestOomScore
             | Self::NominalCpus
             | Self::SharedNetworks
+            | Self::AppArmorUnconfined
             | Self::TmpfsOwner
             | Self::ReadOnlyTmpfs => Earlier::SecondFormat,
         }
@@ -104,7 +107,7 @@ pub struct Addition {
 }
 
 /// The behaviours that were added after the last format.
-pub const ADDITIONS: [Addition; 9] = [
+pub const ADDITIONS: [Addition; 10] = [
     Addition {
         behaviour: Behaviour::OpenStdin,
         name: Some("open-stdin"),
@@ -162,6 +165,14 @@ pub const ADDITIONS: [Addition; 9] = [
         // What can be joined depends on other stacks, whose changes must not restart the service.
         is_applied: |_| false,
     },
+    Addition {
+        behaviour: Behaviour::AppArmorUnconfined,
+        name: Some("apparmor-unconfined"),
+        is_requested: |_, service| {
+            texts(service, "security_opt").any(|(text, _)| is_apparmor_unconfined(text))
+        },
+        is_applied: |deployed| parameter_values(deployed, "security-opt").any(is_apparmor_unconfined),
+    },
 ];
 
 impl Addition {
@@ -174,6 +185,10 @@ impl Addition {
 fn parameter_values<'a>(deployed: &'a Definition, key: &'a str) -> impl Iterator<Item = &'a str> {
     let parameters = deployed.parameters().iter().filter(move |parameter| parameter.key.as_str() == key);
     parameters.map(|parameter| parameter.value.as_str())
+}
+
+fn is_apparmor_unconfined(option: &str) -> bool {
+    option.split_once(['=', ':']) == Some(("apparmor", "unconfined"))
 }
 
 fn requests_read_only_tmpfs(service: &Node) -> bool {

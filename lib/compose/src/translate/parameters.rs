@@ -147,7 +147,10 @@ fn add_isolation(service: &Service<'_>, parameters: &mut Parameters) {
             ("no-new-privileges", _) | ("seccomp", "unconfined" | "socketcall") => {
                 parameters.add("security-opt", option);
             }
-            // Containers have neither SELinux labels nor AppArmor profiles.
+            ("apparmor", "unconfined") if service.has(Behaviour::AppArmorUnconfined) => {
+                parameters.add("security-opt", option);
+            }
+            // Containers have no SELinux labels.
             ("label", _) | ("apparmor", "unconfined") => {}
             _ => service.warn(item, &format!("security_opt {} has no effect", quoted(option))),
         }

@@ -74,6 +74,7 @@ mod tests {
             ("tmpfs: '/a:ro'", Behaviour::ReadOnlyTmpfs),
             ("tmpfs: '/a:uid=7,mode=700'", Behaviour::TmpfsOwner),
             ("oom_score_adj: -500", Behaviour::LowestOomScore),
+            ("security_opt: ['apparmor:unconfined']", Behaviour::AppArmorUnconfined),
             (
                 "volumes: [{type: tmpfs, target: /a, read_only: true, tmpfs: {mode: 365}}]",
                 Behaviour::ReadOnlyTmpfs,

@@ -49,6 +49,8 @@ pub struct Parameters {
     pub unconfined: bool,
     /// `security-opt=seccomp=socketcall`: the usual filter, but with the call that 32-bit x86 programs open sockets with.
     pub socketcall: bool,
+    /// `security-opt=apparmor=unconfined`.
+    pub is_apparmor_unconfined: bool,
     /// `read-only`.
     pub read_only: bool,
     /// `sysctl` and `domainname`.
@@ -348,8 +350,9 @@ impl Parameters {
                 self.unconfined = false;
                 self.socketcall = false;
             }
-            // Containers have neither AppArmor profiles nor SELinux labels.
-            ("apparmor", "unconfined") | ("label", "disable") => {}
+            ("apparmor", "unconfined") => self.is_apparmor_unconfined = true,
+            // Containers have no SELinux labels.
+            ("label", "disable") => {}
             _ => {
                 let expected = "no-new-privileges, seccomp=unconfined, seccomp=socketcall, apparmor=unconfined or label=disable";
                 return parameter.expect(None, expected);

@@ -315,6 +315,8 @@ impl Restrictions<'_> {
             gpus: _,
             // Agents ignore it under a policy.
             allows_new_privileges: _,
+            // The profile that it leaves out restricts nothing.
+            is_apparmor_unconfined: _,
         } = options;
 
         if unconfined {
