@@ -15,7 +15,7 @@ use wire::v1;
 
 use crate::joined::{InputEnd, JoinError, Joined};
 use crate::logic::shortages::HostOomExit;
-use crate::logic::{ContainerState, Event, Launch, RunId};
+use crate::logic::{ContainerState, Event, Launch, RunId, RunningTask};
 
 /// Sends events of containers to the agent's event loop.
 #[derive(Clone, Debug)]
@@ -105,7 +105,7 @@ pub trait Containerizer: Send + Sync {
     fn launch(&self, launch: Launch, reports: EventSink);
 
     /// Resumes following a recovered container. Reports the same events as a launch, except `ContainerPrepared`.
-    fn reattach(&self, run: Arc<RunId>, reports: EventSink);
+    fn reattach(&self, run: Arc<RunId>, task: Option<RunningTask>, reports: EventSink);
 
     /// Kills a container, even while it is starting. Unknown containers are ignored.
     fn kill(&self, container: &ContainerId, request: KillRequest);

@@ -1,6 +1,6 @@
 #!/bin/busybox sh
 # shellcheck shell=dash
-# Runs in the virtual machine: a pool of workers without limits uses up the memory beside an installed server, three times.
+# Runs in the virtual machine: a pool of workers without limits uses up the memory beside an installed server, again and again.
 # Prints a line "RESULT name value" for each result.
 result() { echo "RESULT pressure::$1 $2"; }
 # Waits up to six minutes, times TEST_TIMEOUT_SCALE, for a command to succeed.
@@ -13,7 +13,8 @@ eventually() {
 }
 server() { systemctl show --property=MainPID,NRestarts,ActiveState tepui-server | sort | xargs; }
 site() { wget -q -O - http://10.0.0.1:8088/; }
-pool_has_started() { [ "$(wc -l </srv/pool/starts)" -ge "$1" ]; }
+has_oom_kills() { [ "$(sed -n 's/^oom_kill //p' /proc/vmstat)" -ge "$1" ]; }
+score() { cat "/proc/$(pidof "$1")/oom_score_adj"; }
 pool_is_named() { tepui status | grep /blog/pool | grep -i memory; }
 
 # The kernel would print a line for each killed process, in the middle of results.
@@ -51,28 +52,30 @@ services:
     volumes: [/srv/pool:/pool]
     command: sh /pool/run
 END
-# Each worker stays smaller than the server, and is replaced when it dies. On cgroup v2, the kernel kills the whole container.
+# Each worker stays smaller than the server, and is replaced when it dies.
 cat >/srv/pool/run <<'END'
 echo >>/pool/starts
-[ "$(wc -l </pool/starts)" -le 3 ] || exec sleep 9999
 until [ -e /pool/go ]; do sleep 1; done
 for worker in $(seq 40); do
-    while :; do
-        awk 'BEGIN { s = "x"; while (length(s) < 2000000) s = s s; for (i = 0; ; i++) { kept[i] = s i; system("sleep 1") } }'
+    while [ -e /pool/go ]; do
+        awk 'BEGIN { s = "x"; while (length(s) < 2000000) s = s s; do kept[++i] = s i; while (!system("sleep 1; [ -e /pool/go ]")) }'
     done &
 done
-wait
+exec sleep 9999
 END
 tepui compose -f /srv/shop.yaml up -d && tepui compose -f /srv/blog.yaml up -d && eventually site && eventually pidof dd
 result deployed $?
 result server_before "$(server)"
 result database_before "pid $(pidof dd)"
+result database_score "$(score dd)"
 
 touch /srv/pool/go
 for round in 1 2 3; do
-    eventually pool_has_started $((round + 1))
+    eventually has_oom_kills $((round * 4))
     result "round_$round" "$? $(site)"
 done
+rm /srv/pool/go
+result pool_starts "$(wc -l </srv/pool/starts)"
 result server_after "$(server)"
 result database_after "pid $(pidof dd)"
 result victims "$(dmesg | sed -n 's/.*oom-kill:.*,task=\([^,]*\),.*/\1/p' | xargs) ."

@@ -65,6 +65,7 @@ mod launch_request;
 mod lifecycle;
 mod liveness;
 mod network;
+mod oom;
 mod outcome;
 mod plan;
 pub mod protocol;

@@ -172,7 +172,7 @@ impl Runtime {
     }
 
     /// The cgroups of a container, in that of another one or below the current or an earlier root.
-    fn cgroups(&self, id: &ContainerId) -> Result<Cgroups, CgroupError> {
+    pub(crate) fn cgroups(&self, id: &ContainerId) -> Result<Cgroups, CgroupError> {
         let open = |root: &str| Cgroups::open(&self.host.layout, root, id);
         if let Ok(outer) = fs::read_link(self.config.directory(id).join(ContainerDir::OUTER_CGROUP)) {
             return open(&outer.to_string_lossy());

@@ -265,7 +265,7 @@ impl State {
     fn recover_client_container(&mut self, id: &ContainerId, state: ContainerState) {
         let run = Arc::new(RunId::of_client(id.clone()));
         if state == ContainerState::Running {
-            self.effects.push(Effect::Reattach { run: run.clone() });
+            self.effects.push(Effect::Reattach { run: run.clone(), task: None });
         }
         let owner = Owner::Client(Arc::new(ClientContainer { run, task: None }));
         self.add_container(id, outer_id(id).as_ref(), owner);

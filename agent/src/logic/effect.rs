@@ -118,7 +118,7 @@ pub enum Effect {
     /// Close the event stream of an executor, after the events that were sent before.
     CloseExecutor { connection: ConnectionId },
     /// Reconnect to the keeper of a container that was found running. Its earlier events are reported again.
-    Reattach { run: Arc<RunId> },
+    Reattach { run: Arc<RunId>, task: Option<RunningTask> },
     /// Kill a container, also while it is starting: SIGTERM, and SIGKILL after the grace period.
     Kill { container: ContainerId, grace: Duration },
     /// Kill a container at once for exceeding its disk quota, and record this cause.
@@ -218,6 +218,14 @@ pub struct Launch {
     pub grace: Duration,
     /// Epoch of the master that sent the task.
     pub epoch: u64,
+}
+
+/// The task whose command runs in a recovered container.
+#[derive(Clone, PartialEq, Debug)]
+pub struct RunningTask {
+    pub info: Arc<v1::TaskInfo>,
+    pub resources: Resources,
+    pub is_in_group: bool,
 }
 
 #[derive(Clone, PartialEq, Debug)]

@@ -1,4 +1,4 @@
-//! How much of the host's memory and processes containers may take, and whom the kernel kills first.
+//! How much of the host's memory and processes containers may take.
 
 const MB: u64 = 1 << 20;
 
@@ -8,16 +8,6 @@ pub(crate) const MAX_DEFAULT_PROCESSES: u64 = 16_384;
 /// The default limit of a container on a host that allows `capacity` processes. Three that leak still leave room.
 pub(crate) fn default_processes(capacity: u64) -> u64 {
     (capacity / 4).min(MAX_DEFAULT_PROCESSES)
-}
-
-/// Mesos: a task that may exceed its request gets 1000, less its request in thousandths of the host's memory.
-pub(crate) fn oom_score(request: u64, limit: Option<u64>, capacity: u64) -> u16 {
-    if limit.is_some_and(|limit| limit <= request) {
-        return 0;
-    }
-
-    let permille = request.saturating_mul(1000) / capacity.max(1);
-    u16::try_from(permille).map_or(0, |permille| 1000_u16.saturating_sub(permille))
 }
 
 /// What all containers together may use. The rest is reserved for server, agent and system.
@@ -51,15 +41,6 @@ impl Share {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn oom_score_matches_mesos() {
-        assert_eq!(oom_score(128, None, 1024), 875);
-        assert_eq!(oom_score(560, Some(561), 1024), 454);
-        assert_eq!(oom_score(560, Some(560), 1024), 0);
-        assert_eq!(oom_score(0, None, 1024), 1000);
-        assert_eq!([2048, u64::MAX].map(|request| oom_score(request, None, 1024)), [0, 0]);
-    }
 
     #[test]
     fn memory_is_reserved_whatever_is_offered() {

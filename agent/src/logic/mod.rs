@@ -25,6 +25,7 @@ mod leftovers;
 mod limits;
 mod networks;
 pub(crate) mod oom_order;
+pub(crate) mod oom_policy;
 mod operations;
 mod pending_write;
 mod permissions;
@@ -59,7 +60,7 @@ use wire::link::from_agent;
 pub use clients::{ClientLaunch, ClientLaunchError};
 pub use containers::{Container, Ending, nested_id};
 pub use counts::Counts;
-pub use effect::{Effect, Launch, Program, RunId, RunName, SandboxName, Write};
+pub use effect::{Effect, Launch, Program, RunId, RunName, RunningTask, SandboxName, Write};
 pub use event::{
     ConnectionId, ContainerExit, ContainerState, Event, ExitStatus, KillCause, LaunchFailure,
     LaunchFailureKind, LinkId, Recovered, RecoveredFramework, RecoveredRun, RecoveredTask, RecoveredUpdate,

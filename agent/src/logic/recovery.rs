@@ -11,7 +11,7 @@ use wire::v1;
 use wire::v1::task_status::{Reason, Source};
 
 use super::containers::Owner;
-use super::effect::{Effect, RunId, Write};
+use super::effect::{Effect, RunId, RunningTask, Write};
 use super::event::{
     ContainerState, Recovered, RecoveredFramework, RecoveredRun, RecoveredTask, RecoveredUpdate,
 };
@@ -186,7 +186,8 @@ impl State {
         }
 
         if is_running {
-            self.effects.push(Effect::Reattach { run: run.clone() });
+            let task = live_tasks.first().and_then(|key| self.task_running_in(key, &run.container));
+            self.effects.push(Effect::Reattach { run: run.clone(), task });
         }
 
         // A group task's container has its launch id, and may hold API containers as well.
@@ -325,6 +326,16 @@ impl State {
         container.state = found_state.unwrap_or_else(|| ContainerState::Lost(GONE.to_owned()));
     }
 
+    /// `None` if the container is that of the task's default or custom executor.
+    fn task_running_in(&self, key: &TaskKey, container: &ContainerId) -> Option<RunningTask> {
+        let task = self.task(key).filter(|task| task.container.as_ref() == Some(container))?;
+        Some(RunningTask {
+            info: task.info.clone(),
+            resources: task.resources.clone(),
+            is_in_group: *container != task.run.container,
+        })
+    }
+
     /// Follows the container of a task again, or removes what is left of it if the task has terminated.
     fn recover_container(&mut self, key: &TaskKey, containers: &mut BTreeMap<ContainerId, ContainerState>) {
         let Some(task) = self.task(key).cloned() else { return };
@@ -340,7 +351,8 @@ impl State {
         let Some(state) = found_state else { return };
         self.add_container(&container, Some(&task.run.container), Owner::Task(key.clone()));
         if state == ContainerState::Running {
-            self.effects.push(Effect::Reattach { run: task.container_run() });
+            let running = self.task_running_in(key, &container);
+            self.effects.push(Effect::Reattach { run: task.container_run(), task: running });
         }
         if let Some(container) = self.container_mut(&container) {
             container.pid = task.statuses.last().and_then(|status| pid_in(status));

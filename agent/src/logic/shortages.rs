@@ -50,8 +50,10 @@ impl ProcessCount {
 pub(crate) struct Reading {
     /// In bytes, without the page cache, which the kernel drops before it kills.
     pub(crate) memory: u64,
-    /// Processes that were killed for the host's memory. With cgroup v1, their container may keep running.
+    /// Processes that were killed for the host's memory. Their container may keep running.
     pub(crate) host_oom_kills: u64,
+    /// Processes that were killed at a container's own limit.
+    pub(crate) limit_oom_kills: u64,
     pub(crate) processes: u64,
     /// Of the container that is closest to its limit.
     pub(crate) tightest: Option<ProcessCount>,
@@ -119,6 +121,8 @@ pub(crate) struct Shortages {
     victims: Vec<Victim>,
     /// The workloads that were above their requests at the last kill.
     above_request: Vec<String>,
+    /// When a running container last lost a process at its own limit. Its scheduler reports one that exits.
+    limit_kills: BTreeMap<ContainerId, Moment>,
 }
 
 impl Shortages {
@@ -162,12 +166,36 @@ impl Shortages {
         });
         let by_workload: BTreeMap<_, _> = near_limit.collect();
         let mut problems: Vec<Problem> = by_workload.into_values().chain(self.oom_problem()).collect();
+
+        if has_baseline {
+            self.note_limit_kills(now, &previous, &readings);
+        }
+        let limit_kills = self.limit_kills.iter().filter_map(|(id, at)| {
+            let occupant = occupants.get(id)?;
+            Some(((&occupant.path, &occupant.name), limit_kill_problem(occupant, *at)))
+        });
+        problems.extend(limit_kills.collect::<BTreeMap<_, _>>().into_values());
+
         if let Some(count) = survey.processes.filter(|count| count.is_near_limit()) {
             problems.extend(common_limit_problem(count, &readings, &occupants));
         }
 
         self.readings = Some(readings);
         problems
+    }
+
+    fn note_limit_kills(
+        &mut self,
+        now: Moment,
+        previous: &BTreeMap<ContainerId, Reading>,
+        readings: &BTreeMap<ContainerId, Reading>,
+    ) {
+        for (id, reading) in readings {
+            if reading.limit_oom_kills > previous.get(id).map_or(0, |earlier| earlier.limit_oom_kills) {
+                self.limit_kills.insert(id.clone(), now);
+            }
+        }
+        self.limit_kills.retain(|id, at| readings.contains_key(id) && now.since(*at) <= OOM_KILL_TIME);
     }
 
     fn add_victim(&mut self, at: Moment, occupant: Option<&Occupant>, peak: Option<u64>) {
@@ -220,6 +248,13 @@ fn list_above_request<'a>(
         format!("{name} (requested {} MiB, used {} MiB)", request >> 20, (request + excess) >> 20)
     });
     descriptions.collect()
+}
+
+fn limit_kill_problem(occupant: &Occupant, at: Moment) -> Problem {
+    let cause = format!("a process was OOM-killed at about {}, and its container keeps running", at.wall);
+    let remedy = "look for a leak with `tepui top`, or raise its memory limit";
+    Problem::warning(ProblemKind::AppOomKilled, Subject::new("workload", &occupant.name), cause, remedy)
+        .owned_by(&occupant.path)
 }
 
 fn container_limit_problem(occupant: &Occupant, count: ProcessCount) -> Problem {
@@ -309,6 +344,23 @@ mod tests {
         for later in [failed, with_kills(2), exited] {
             assert!(causes(&mut shortages, 9000, &later).is_empty());
         }
+    }
+
+    #[test]
+    fn worker_killed_at_its_limit_is_reported_for_an_hour_while_its_container_runs() {
+        let with_kills =
+            |limit_oom_kills| survey(&[("db", Reading { limit_oom_kills, ..Reading::default() })]);
+        let mut shortages = Shortages::default();
+        assert!(causes(&mut shortages, 0, &with_kills(1)).is_empty(), "it may be of any age");
+
+        let expected =
+            "/db: a process was OOM-killed at about 1970-01-01T00:00:30Z, and its container keeps running";
+        assert_eq!(causes(&mut shortages, 30, &with_kills(2)), [expected]);
+        assert_eq!(causes(&mut shortages, 3600, &with_kills(2)), [expected]);
+        assert!(causes(&mut shortages, 3700, &with_kills(2)).is_empty());
+
+        assert_eq!(causes(&mut shortages, 3730, &with_kills(3)).len(), 1);
+        assert!(causes(&mut shortages, 3760, &survey(&[])).is_empty());
     }
 
     #[test]

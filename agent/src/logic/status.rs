@@ -9,7 +9,7 @@ use wire::v1::task_status::{Reason, Source};
 use super::event::{
     ContainerExit, ContainerState, ExitStatus, KillCause, LaunchFailure, LaunchFailureKind, Shortage,
 };
-use super::limits;
+use super::{limits, oom_policy};
 
 /// A status of a task, before it gets its ids, time and uuid.
 #[derive(Clone, PartialEq, Debug)]
@@ -86,6 +86,13 @@ pub(super) fn of_exit(exit: ContainerExit, task: &v1::TaskInfo, resources: &Reso
     let starved = |why: String| StatusDraft { cause_labels: &[SHORTAGE_LABEL], ..failed(why) };
     match (exit.status, exit.shortage) {
         (ExitStatus::Code(0), _) => StatusDraft::executor(TaskState::Finished).message(message),
+        // The kill may be days old. A shell reports the SIGKILL of its command as 137.
+        (status, Some(Shortage::Memory(_) | Shortage::HostMemory))
+            if oom_policy::survives_kills(task)
+                && !matches!(status, ExitStatus::Signal(9) | ExitStatus::Code(137)) =>
+        {
+            failed(format!("{message}; while it ran, one of its processes was OOM-killed"))
+        }
         (_, Some(Shortage::Memory(limit))) => out_of_memory(&message, limit, task, resources),
         (_, Some(Shortage::HostMemory)) => StatusDraft {
             cause_labels: &[SHORTAGE_LABEL, HOST_OOM_LABEL],
@@ -303,6 +310,25 @@ mod tests {
             TASK_FAILED SOURCE_EXECUTOR REASON_MAX_COMPLETION_TIME_REACHED Command terminated with signal Unknown signal -1: the task ran longer than its max_completion_time of 2000 ms
         "#]].assert_eq(&lines);
     }
+
+    #[test]
+    fn a_service_that_outlived_an_oom_kill_fails_for_its_own_reason() {
+        let service = oom_policy::tests::service();
+        let draft = |status| {
+            let exit =
+                ContainerExit { status, shortage: Some(Shortage::Memory(Some(64 << 20))), killed: None };
+            of_exit(exit, &service, &Resources::default())
+        };
+
+        assert_eq!(
+            describe_draft(&draft(ExitStatus::Code(3))),
+            "TASK_FAILED SOURCE_EXECUTOR - Command exited with status 3; while it ran, one of its processes was OOM-killed"
+        );
+        for status in [ExitStatus::Signal(9), ExitStatus::Code(137)] {
+            assert_eq!(draft(status).reason, Some(Reason::ContainerLimitationMemory));
+        }
+    }
+
     #[test]
     fn oom_status_says_which_limit_was_hit() {
         let resources = model::resources::parse("cpus:1;mem:64", &Role::star()).unwrap();

@@ -301,9 +301,9 @@ impl EventLoop {
                         container = %launch.run.container, epoch = launch.epoch, "launching");
                     self.containers.launch(*launch, self.reports.clone());
                 }
-                Effect::Reattach { run } => {
+                Effect::Reattach { run, task } => {
                     tracing::info!(task = %run.task, container = %run.container, "found running");
-                    self.containers.reattach(run, self.reports.clone());
+                    self.containers.reattach(run, task, self.reports.clone());
                 }
                 Effect::Kill { container, grace } => {
                     self.containers.kill(&container, KillRequest { grace, why: None });

@@ -131,6 +131,7 @@ pub(crate) fn start(
 
         // These tasks stop with the agent, before the locks on its directories are released.
         let mut tasks = vec![Background::spawn(containers.clone().maintain_root_cgroup())];
+        tasks.push(Background::spawn(containers.clone().maintain_oom_scores()));
         tasks.push(Background::spawn(images.watch_inventory()));
         tasks.extend(containers.network().map(|network| Background::spawn(network.clone().run())));
         tasks.extend(

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use agent::logic::{ContainerExit, ContainerState, Event, ExitStatus, KillCause, Launch, RunId};
+use agent::logic::{ContainerExit, ContainerState, Event, ExitStatus, KillCause, Launch, RunId, RunningTask};
 use agent::service::{MemoryStore, Parts, Paths, start_with};
 use agent::{
     Config, ContainerMetrics, Containerizer, EventSink, ImageCache, ImagePull, InputEnd, JoinError, Joined,
@@ -115,7 +115,7 @@ impl Containerizer for FakeContainerizer {
         self.launched.lock().unwrap().push((launch, reports));
     }
 
-    fn reattach(&self, run: Arc<RunId>, reports: EventSink) {
+    fn reattach(&self, run: Arc<RunId>, _: Option<RunningTask>, reports: EventSink) {
         self.call(format!("reattach {}", run.task));
         reports.send(Event::ContainerStarted { container: run.container.clone(), pid: 42 });
     }

@@ -20,6 +20,7 @@ mod kept_roots;
 mod lifecycle;
 #[path = "../../../runtime/tests/all/loop_disk.rs"]
 mod loop_disk;
+mod memory;
 mod policies;
 mod privileges;
 mod steps;
@@ -52,6 +53,7 @@ fn main() {
         checks::SCENARIOS,
         policies::SCENARIOS,
         kept_roots::SCENARIOS,
+        memory::SCENARIOS,
     ];
     let chosen = all.into_iter().flatten().filter(|(name, _)| {
         let fits =

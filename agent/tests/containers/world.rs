@@ -24,7 +24,7 @@ pub struct World {
     pub agent: Option<Running>,
     /// Additional flags for its agents.
     pub flags: Vec<(&'static str, &'static str)>,
-    cgroups_root: String,
+    pub cgroups_root: String,
     before: BTreeSet<String>,
 }
 

@@ -55,7 +55,8 @@ const SERVICE_KEYS: &[Row] = &[
     works("platform", Text).remark("a warning unless the image is built"),
     works("init privileged read_only stdin_open tty", Flag),
     works("scale cpu_period cpu_quota pids_limit", Integer),
-    works("oom_score_adj", Integer).remark("a negative one counts as 0, with a warning"),
+    works("oom_score_adj", Integer)
+        .remark("0 protects the service with the score -800. So does a negative one, with a warning"),
     works("cpus", Number),
     works("mem_limit mem_reservation shm_size", Size),
     works("stop_grace_period", Duration),

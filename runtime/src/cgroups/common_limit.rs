@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{XattrFlags, getxattr, setxattr};
 
 use super::limits::V1_UNLIMITED;
-use super::{Error, Layout, files, relative};
+use super::{Cgroups, Error, Layout, files, relative};
 
 /// Something of the host that containers can use up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,17 +54,10 @@ impl CommonLimit {
 
     /// What containers and keepers use, without the caches that the kernel can drop. `None` before the first container.
     pub fn used(&self) -> Result<Option<u64>, Error> {
-        let (file, caches): (&str, &[&str]) = match self.supply {
-            Supply::Processes => return files::read_number(&self.cgroup.join("pids.current")),
-            Supply::Memory if self.is_hybrid => {
-                ("memory.usage_in_bytes", &["total_active_file", "total_inactive_file"])
-            }
-            Supply::Memory => ("memory.current", &["active_file", "inactive_file", "slab_reclaimable"]),
-        };
-
-        let table = files::read_table(&self.cgroup.join("memory.stat"))?;
-        let cached: u64 = caches.iter().filter_map(|key| table.get(*key)).sum();
-        Ok(files::read_number(&self.cgroup.join(file))?.map(|total| total.saturating_sub(cached)))
+        match self.supply {
+            Supply::Processes => files::read_number(&self.cgroup.join("pids.current")),
+            Supply::Memory => memory_used(&self.cgroup, self.is_hybrid),
+        }
     }
 
     /// Sets the limit, unless the host's admin has set a lower one.
@@ -96,6 +89,26 @@ impl CommonLimit {
     fn read(&self, cgroup: &Path) -> Result<Option<u64>, Error> {
         Ok(files::read_number(&cgroup.join(self.file()))?.filter(|limit| *limit < V1_UNLIMITED))
     }
+}
+
+impl Cgroups {
+    /// The container's part of the memory that [`CommonLimit::used`] counts.
+    pub(crate) fn memory_used(&self) -> Result<Option<u64>, Error> {
+        let Some(cgroup) = self.controller_path("memory") else { return Ok(None) };
+        memory_used(&cgroup, self.layout.is_hybrid())
+    }
+}
+
+fn memory_used(cgroup: &Path, is_hybrid: bool) -> Result<Option<u64>, Error> {
+    let (file, caches): (&str, &[&str]) = if is_hybrid {
+        ("memory.usage_in_bytes", &["total_active_file", "total_inactive_file"])
+    } else {
+        ("memory.current", &["active_file", "inactive_file", "slab_reclaimable"])
+    };
+
+    let table = files::read_table(&cgroup.join("memory.stat"))?;
+    let cached: u64 = caches.iter().filter_map(|key| table.get(*key)).sum();
+    Ok(files::read_number(&cgroup.join(file))?.map(|total| total.saturating_sub(cached)))
 }
 
 #[cfg(test)]

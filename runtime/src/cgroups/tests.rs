@@ -161,6 +161,8 @@ fn limits_are_written_and_cgroups_are_removed() {
         assert_eq!(shown("cpu", "cpu.weight"), "50");
         assert_eq!(shown("cpu", "cpu.max"), "100000 100000");
         assert_eq!(shown("memory", "memory.oom.group"), "1");
+        cgroups.disable_group_kill().unwrap();
+        assert_eq!(shown("memory", "memory.oom.group"), "0");
     }
     let statistics = cgroups.statistics().unwrap();
     assert_eq!(statistics.memory_limit_bytes, Some(64 << 20));

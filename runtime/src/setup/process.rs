@@ -100,8 +100,8 @@ pub(super) fn leave_keeper(keeper: i32, cgroups: &Cgroups, spec: &ContainerSpec)
         .and_then(|()| linux::die_with_parent(keeper))
         .and_then(|()| linux::unwatch_signals())
         .or_failure(Stage::Build, "can't detach from the keeper")?;
-    // The keeper may be protected from the OOM killer; its container must not be. Raising the score is always allowed.
-    let _ = std::fs::write("/proc/self/oom_score_adj", spec.oom_score_adj.to_string());
+    // The container must not inherit the keeper's protection from the OOM killer.
+    crate::oom::set_score("self", spec.oom_score_adj);
     cgroups.join().or_failure(Stage::Cgroup, CGROUP_JOIN_FAILED)
 }
 

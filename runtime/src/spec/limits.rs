@@ -25,7 +25,7 @@ pub struct Limits {
     pub cpu_limit_milli: Option<u64>,
     /// Memory that is protected from reclaim, in bytes.
     pub memory_request_bytes: Option<u64>,
-    /// Hard limit of memory in bytes; above it the kernel kills the container.
+    /// Hard limit of memory in bytes; above it the OOM killer acts.
     pub memory_limit_bytes: Option<u64>,
     /// Maximum number of processes and threads.
     pub pids_max: Option<u64>,

@@ -177,9 +177,12 @@ pub struct ContainerSpec {
     /// Sysctls of the container's own namespaces, by their names with dots or slashes.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub sysctls: BTreeMap<String, String>,
-    /// `oom_score_adj` of its processes, 0 to 1000.
+    /// `oom_score_adj` of its processes. A negative one counts as 0 where the host doesn't allow it.
     #[serde(default)]
-    pub oom_score_adj: u16,
+    pub oom_score_adj: i16,
+    /// An OOM kill takes only the process that the kernel has chosen. With hybrid cgroups, that is always so.
+    #[serde(default)]
+    pub survives_oom_kills: bool,
     /// CPU, memory, number of processes.
     pub limits: Limits,
     pub isolation: Isolation,
@@ -314,6 +317,7 @@ impl ContainerSpec {
             host_network_dns: Vec::new(),
             sysctls: BTreeMap::new(),
             oom_score_adj: 0,
+            survives_oom_kills: false,
             limits: Limits::default(),
             isolation: Isolation::default(),
             shares_ipc_with: None,

@@ -27,6 +27,26 @@ fn an_oom_kill_is_distinguished_from_other_kills() {
 
 #[test]
 #[ignore = "needs root"]
+fn an_oom_kill_takes_one_worker_or_the_whole_container() {
+    let world = world();
+    let run = |name, survives_oom_kills| {
+        let mut spec = world.script(name, "tail /dev/zero | cat");
+        spec.limits.memory_limit_bytes = Some(48 << 20);
+        spec.oom_score_adj = -800;
+        spec.survives_oom_kills = survives_oom_kills;
+        let record = world.run(&spec);
+        assert!(record.oom_kills >= 1, "{record:?}");
+        record.status
+    };
+
+    assert_eq!(run("service", true), Exit::Code(0));
+    if !world.runtime.host().layout.is_hybrid() {
+        assert_eq!(run("job", false), Exit::Signal(libc::SIGKILL));
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
 fn parent_cgroup_oom_is_distinguished_from_the_containers_own() {
     let world = world();
     // The first container creates the parent cgroup.

@@ -52,11 +52,17 @@ fn read(measured: &Measured) -> Option<Reading> {
     let containers = || measured.containers.iter().filter_map(|(_, statistics)| statistics.as_ref());
     let counts = containers()
         .filter_map(|usage| Some(ProcessCount { used: usage.pids_current?, limit: usage.pids_limit? }));
-    let victims = containers().filter(|usage| usage.has_host_oom_kills);
+    let count_kills = |of_host: bool| {
+        containers()
+            .filter(|usage| usage.has_host_oom_kills == of_host)
+            .filter_map(|usage| usage.oom_kills)
+            .sum()
+    };
 
     Some(Reading {
         memory: total.memory_anon_bytes.unwrap_or(0),
-        host_oom_kills: victims.filter_map(|usage| usage.oom_kills).sum(),
+        host_oom_kills: count_kills(true),
+        limit_oom_kills: count_kills(false),
         processes: total.threads.unwrap_or(0),
         tightest: counts.max_by_key(|count| count.percent()),
     })

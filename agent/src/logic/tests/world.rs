@@ -284,7 +284,7 @@ impl World {
             Effect::ToMaster { body, .. } => describe_message(body),
             Effect::Checkpoint { write, .. } => format!("write {}", describe_write(write)),
             Effect::Launch(launch) => format!("launch {} grace {:?}", launch.run.task, launch.grace),
-            Effect::Reattach { run } => format!("reattach {}", run.task),
+            Effect::Reattach { run, .. } => format!("reattach {}", run.task),
             Effect::Kill { container, grace } => format!("kill {} grace {grace:?}", self.name(container)),
             Effect::Evict { container } => format!("evict {}", self.name(container)),
             Effect::Destroy { container } => format!("destroy {}", self.name(container)),

@@ -1,7 +1,7 @@
 //! The agent's handle on a container that is starting or running: kill requests, connections to its keeper, and
 //! changes of its limits.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use locking::lock;
 use model::ContainerId;
@@ -11,6 +11,7 @@ use tokio::sync::{Mutex as AsyncMutex, MutexGuard, watch};
 use super::keeper::KeeperConnection;
 use super::outcome::blocking;
 use crate::containerizer::KillRequest;
+use crate::logic::oom_policy::OomPolicy;
 
 /// Receives the latest request to kill a container, if any.
 pub(super) type KillReceiver = watch::Receiver<Option<KillRequest>>;
@@ -23,6 +24,8 @@ pub(super) struct Container {
     request_lock: AsyncMutex<()>,
     /// New limits that the keeper doesn't know yet.
     pending_limits: Mutex<Option<Limits>>,
+    /// Only the container of a task has one.
+    oom_policy: OnceLock<OomPolicy>,
 }
 
 impl Container {
@@ -33,11 +36,20 @@ impl Container {
             kill: watch::Sender::new(None),
             request_lock: AsyncMutex::new(()),
             pending_limits: Mutex::new(None),
+            oom_policy: OnceLock::new(),
         }
     }
 
     pub(super) fn id(&self) -> &ContainerId {
         &self.id
+    }
+
+    pub(super) fn oom_policy(&self) -> Option<OomPolicy> {
+        self.oom_policy.get().copied()
+    }
+
+    pub(super) fn set_oom_policy(&self, policy: OomPolicy) {
+        self.oom_policy.get_or_init(|| policy);
     }
 
     /// Publishes a kill request to the receivers of `kill_requests`, replacing any earlier one.

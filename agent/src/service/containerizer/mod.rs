@@ -68,7 +68,7 @@ use crate::config::{Config, Overhead};
 use crate::containerizer::{ContainerMetrics, Containerizer, EventSink, KillRequest, Pending};
 use crate::joined::{InputEnd, JoinError, Joined};
 use crate::logic::shortages::HostOomExit;
-use crate::logic::{ContainerState, Event, Launch, LaunchFailure, RunId};
+use crate::logic::{ContainerState, Event, Launch, LaunchFailure, RunId, RunningTask};
 use crate::service::disk::DiskGuard;
 use crate::service::named_volumes::NamedVolumes;
 use crate::service::root_dirs::RootDir;
@@ -79,7 +79,6 @@ use fetch::FileFetcher;
 use follow::follow;
 use gpu_records::GpuRecords;
 pub use image_users::images_of_residents;
-use oom_scores::OomScores;
 use outcome::{SharedMetrics, blocking, failed, state_of};
 pub(crate) use prepull::Prepuller;
 pub(crate) use process::join_request;
@@ -163,13 +162,11 @@ impl RuntimeContainerizer {
     /// Protects the containers' requested memory from the host, and the host's reserve from them; never returns.
     pub(crate) async fn maintain_root_cgroup(self) {
         let mut has_warned = false;
-        let scores = Arc::new(Mutex::new(OomScores::default()));
         loop {
-            let (steps, scores) = (self.steps.clone(), scores.clone());
+            let steps = self.steps.clone();
             let update = move || {
                 let limited = common_limits::update(&steps.config, &steps.runtime.host().layout);
-                let scored = lock(&scores).update(&steps.config, &steps.runtime);
-                steps.runtime.protect_requests().and(limited).and(scored)
+                steps.runtime.protect_requests().and(limited)
             };
             if let Ok(Err(error)) = blocking(update).await
                 && !std::mem::replace(&mut has_warned, true)
@@ -182,6 +179,11 @@ impl RuntimeContainerizer {
             let _ = tokio::time::timeout(PROTECTION_REFRESH_INTERVAL, self.changes.notified()).await;
             tokio::time::sleep(PROTECTION_INTERVAL).await;
         }
+    }
+
+    /// Tells the kernel which container to kill first when their memory runs short; never returns.
+    pub(crate) async fn maintain_oom_scores(self) {
+        oom_scores::maintain(self.runtime(), self.steps.config.cgroups_root.clone(), self.containers).await;
     }
 
     /// Creates the handle of a container, and makes it available to kills and other requests.
@@ -298,6 +300,9 @@ impl Containerizer for RuntimeContainerizer {
     fn launch(&self, launch: Launch, reports: EventSink) {
         let containerizer = self.clone();
         let container = self.register(&launch.run.container);
+        if let Some(policy) = oom_scores::policy_of_launch(&self.steps.config, &launch) {
+            container.set_oom_policy(policy);
+        }
         // The id may be reused, so the launch waits for the removals that were requested before it.
         let removals_before = self.removals.next_number();
         self.supervise(container.id().clone(), reports.clone(), async move {
@@ -306,14 +311,17 @@ impl Containerizer for RuntimeContainerizer {
         });
     }
 
-    fn reattach(&self, run: Arc<RunId>, reports: EventSink) {
+    fn reattach(&self, run: Arc<RunId>, task: Option<RunningTask>, reports: EventSink) {
         let containerizer = self.clone();
         let container = self.register(&run.container);
         self.supervise(run.container.clone(), reports.clone(), async move {
             let id = container.id();
             network::report_addresses(id, containerizer.steps.network.network_infos(id).await, &reports);
             let _held = containerizer.steps.network.reattach(id).await;
-            let Steps { paths, metrics, .. } = &*containerizer.steps;
+            let Steps { config, runtime, paths, metrics, .. } = &*containerizer.steps;
+            if let Some(task) = &task {
+                oom_scores::recover(config, runtime, &container, task).await;
+            }
             let keeper = container.connect().await;
             let last_event =
                 follow(&container, keeper, &reports, paths, metrics, &containerizer.oom_exits).await;
@@ -416,7 +424,12 @@ impl Containerizer for RuntimeContainerizer {
         container: &'a ContainerId,
         bytes: u64,
     ) -> Pending<'a, Result<(), JoinError>> {
-        Box::pin(async move { join::raise_memory_limit(&*self.find(container)?, bytes).await })
+        Box::pin(async move {
+            let container = self.find(container)?;
+            let raised = join::raise_memory_limit(&container, bytes).await;
+            oom_scores::disable_group_kill(&self.steps.runtime, &container).await;
+            raised
+        })
     }
 
     fn statistics<'a>(&'a self, container: &'a ContainerId) -> Pending<'a, Option<Statistics>> {

@@ -80,7 +80,7 @@ pub(super) fn add_to_spec(
 
 /// Lowers a container's limits to those in its parameters. These never raise one: only resources count against offers
 /// and quota.
-fn tighten_limits(options: LimitOptions, limits: &mut Limits) -> Result<(), String> {
+pub(super) fn tighten_limits(options: LimitOptions, limits: &mut Limits) -> Result<(), String> {
     // Takes the smaller of two optional limits, where `None` means unlimited.
     let lower = |limit: &mut Option<u64>, requested: Option<u64>| {
         *limit = limit.iter().copied().chain(requested).min();

@@ -9,7 +9,7 @@ use integration::machine::{Results, Scenario, build_dir, run};
 use integration::{OrFail, needs};
 
 /// Tests of the runtime that run in the machine.
-const RUNTIME_TESTS: [&str; 17] = [
+const RUNTIME_TESTS: [&str; 18] = [
     "isolation::k12_cgroups_cannot_be_changed_from_inside",
     "isolation::k18_only_default_devices_are_allowed",
     "threats::k18_devices_stay_denied_without_a_keeper_and_in_nested_cgroups",
@@ -20,6 +20,7 @@ const RUNTIME_TESTS: [&str; 17] = [
     "limits::statistics_are_complete_with_and_without_the_keeper",
     "limits::requested_memory_is_protected_in_parent_cgroups",
     "limits::an_oom_kill_is_distinguished_from_other_kills",
+    "limits::an_oom_kill_takes_one_worker_or_the_whole_container",
     "limits::limits_of_a_running_container_can_be_changed",
     "namespaces::user_namespace_root_is_unprivileged_on_the_host",
     "output::cgroup_limits_are_readable_inside_the_container",

@@ -69,7 +69,10 @@ pub(super) fn read(service: &Service<'_>) -> Parameters {
     }
     match node.get("oom_score_adj") {
         Some(score) if score.as_i64().is_some_and(i64::is_negative) => {
-            service.warn(score, "a negative oom_score_adj counts as 0: it would endanger the agent");
+            service.warn(
+                score,
+                "a negative oom_score_adj counts as 0, which protects the service with the score -800",
+            );
             if service.has(Behaviour::LowestOomScore) {
                 parameters.add("oom-score-adj", "0");
             }

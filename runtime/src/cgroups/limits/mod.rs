@@ -28,6 +28,7 @@ const PERIOD_US: u64 = 100_000;
 const MIN_QUOTA_US: u64 = 1_000;
 /// The value that removes a limit in cgroups-rs.
 const NO_LIMIT: i64 = -1;
+const GROUP_KILL: &str = "memory.oom.group";
 /// v1 shows "no limit" as the largest multiple of the page size that fits 63 bits.
 pub(super) const V1_UNLIMITED: u64 = 1 << 62;
 
@@ -46,6 +47,11 @@ impl Cgroups {
     /// The first file that the kernel refused; earlier ones are written.
     pub fn update(&self, limits: &Limits, controllers: &BTreeSet<Controller>) -> Result<(), Error> {
         self.write_limits(limits, controllers, Mode::Update { memory_limit: self.memory_limit()? })
+    }
+
+    /// Lets an OOM kill take a single process, as in Docker. Only cgroup v2 has the setting.
+    pub(crate) fn disable_group_kill(&self) -> Result<(), Error> {
+        files::write_if_there(&self.v2_path().join(GROUP_KILL), "0")
     }
 
     /// The hard memory limit in bytes, if there is one.
@@ -91,8 +97,10 @@ impl Writer<'_> {
         };
         written.map_err(|error| convert_error(&self.dir, &error))?;
         match (controller, self.limits.io_weight) {
-            // An OOM kill takes the whole container, not a single process.
-            (Controller::Memory, _) if self.is_v2 => files::write(&self.dir.join("memory.oom.group"), "1"),
+            // Mesos: an OOM kill takes the whole container, not a single process.
+            (Controller::Memory, _) if self.is_v2 && matches!(self.mode, Mode::Create) => {
+                files::write(&self.dir.join(GROUP_KILL), "1")
+            }
             (Controller::Io, Some(weight)) => self.write_io_weight(weight),
             _ => Ok(()),
         }

@@ -146,14 +146,8 @@ fn values_below_and_above_the_kernels_bounds_are_clamped() {
 #[test]
 fn limits_can_be_removed() {
     let mode = Mode::Update { memory_limit: Some(64 << 20) };
-    let want = [
-        "cpu.max=max 100000",
-        "memory.low=0",
-        "memory.max=max",
-        "memory.oom.group=1",
-        "memory.swap.max=max",
-        "pids.max=max",
-    ];
+    let want =
+        ["cpu.max=max 100000", "memory.low=0", "memory.max=max", "memory.swap.max=max", "pids.max=max"];
     assert_eq!(write_with(&EXISTING, V2, &unlimited(), mode).unwrap(), want);
     let want = [
         "cpu.cfs_period_us=100000",

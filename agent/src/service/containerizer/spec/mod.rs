@@ -15,9 +15,8 @@ use wire::v1::linux_info::IpcMode;
 use super::limits::{limits, raise_nominal_weight, rlimits};
 use super::start::Prepared;
 use super::user::first_user;
-use super::{checks, command, docker, environment, parameters, privileges, process};
+use super::{checks, command, docker, environment, oom_scores, parameters, privileges, process};
 use crate::config::{Config, Logger, Overhead};
-use crate::logic::host_share::oom_score;
 use crate::logic::{Launch, Program, SandboxName};
 use crate::rotation;
 
@@ -90,7 +89,7 @@ pub(super) fn spec(
     let options = parameters::options(task)?;
     let requested_score = options.oom_score_adj;
     parameters::add_to_spec(config, options, prepared, &mut spec)?;
-    spec.oom_score_adj = requested_score.unwrap_or_else(|| default_oom_score(config, &launch.program, &spec));
+    add_oom_policy(config, launch, requested_score, &mut spec);
     if config.networks.blocks_egress {
         // The host's resolvers are blocked. The network's rules lead port 53 to the servers' actual port.
         spec.host_network_dns = config.networks.dns.get().iter().map(SocketAddr::ip).collect();
@@ -114,14 +113,16 @@ pub(super) fn spec(
 }
 
 /// Mesos: the memory isolator scores command tasks and nested containers with their own cgroups, but no executors.
-fn default_oom_score(config: &Config, program: &Program, spec: &ContainerSpec) -> u16 {
-    let is_task = matches!(program, Program::Task(_)) || program.is_nested();
-    if !is_task || !spec.isolation.controllers.contains(&runtime::Controller::Memory) {
-        return 0;
+fn add_oom_policy(config: &Config, launch: &Launch, explicit: Option<u16>, spec: &mut ContainerSpec) {
+    let is_task = matches!(launch.program, Program::Task(_)) || launch.program.is_nested();
+    if !is_task || spec.shares_limits_with.is_some() {
+        spec.oom_score_adj = explicit.unwrap_or(0).cast_signed();
+        return;
     }
 
-    let request = spec.limits.memory_request_bytes.unwrap_or(0);
-    config.host_defaults.memory.map_or(0, |memory| oom_score(request, spec.limits.memory_limit_bytes, memory))
+    let policy = oom_scores::policy(config, &launch.task(), explicit, &spec.limits);
+    spec.oom_score_adj = policy.score;
+    spec.survives_oom_kills = policy.survives_kills;
 }
 
 /// Adds the first process, and the files that it sees.

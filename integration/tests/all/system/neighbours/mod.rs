@@ -19,12 +19,15 @@ const INODE_EATER: &str = "for i in $(seq 500); do count=40; [ $(stat -fc %d .) 
      mkdir $i; (cd $i && touch $(seq $count)); sleep 0.25; done";
 /// Twelve workers take 100 MB each, which is less than the database has. The first to die ends the container.
 const MEMORY_LEAK: &str = "mkfifo full dead; exec 3<>full; for i in $(seq 12); do \
-     (dd if=/dev/zero of=full bs=100M count=1; echo >dead) & sleep 0.3; done; read line <dead; exit 137";
-/// Its workers of 10 MB would each rank below the database. It waits for the agent's next look at 640 MB.
+     (dd if=/dev/zero of=full bs=100M count=1; echo >dead) & sleep 0.5; done; read line <dead; exit 137";
+/// Its workers of 10 MB would each rank below the database. It slows down at 500 MB, for a busy machine's sake.
 const POOL_LEAK: &str = "mkfifo full dead; exec 3<>full; for i in $(seq 120); do \
      (dd if=/dev/zero of=full bs=10M count=1; echo >dead) & \
-     until [ $i -lt 64 ] || grep -q 1000 /proc/self/oom_score_adj; do sleep 0.3; done; done; \
+     [ $i -lt 50 ] || sleep 0.2; done; \
      read line <dead; exit 137";
+/// Takes more than the host has, outside of any container.
+const HOST_BUILD: &str = "sh -c 'echo $$ >/sys/fs/cgroup/memory/$TEPUI_CGROUPS_ROOT/server/cgroup.procs && \
+     exec dd if=/dev/zero of=/dev/null bs=1500M count=1'; echo $?";
 /// The subshell exits when it can't fork, and its children stay.
 const PROCESS_LEAK: &str = "(for i in $(seq 2000); do sleep 999 & done)";
 /// Logs 12 MB in each attempt.
@@ -162,6 +165,9 @@ fn a_database_and_a_site_outlive_neighbours_without_limits() {
     let traffic = Traffic::start(request, "open");
     let _session = shop.site.user.spawn(&psql(LARGE_SESSION));
     shop.site.wait_for(&psql(SLEEPING_SESSIONS), |output| output.stdout.trim() == "1");
+
+    assert_eq!(shop.server.run(HOST_BUILD), "137");
+    assert_eq!(shop.query(SLEEPING_SESSIONS), "1", "the database was killed for a command on the host");
 
     for (stack, script, kind) in [
         ("processes", PROCESS_LEAK, "process_limit_near"),
