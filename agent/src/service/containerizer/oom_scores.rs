@@ -73,7 +73,7 @@ pub(super) async fn recover(
 
     // A negative score is the policy's, or the choice of a privileged process.
     let replace = move |runtime: &Runtime, id: &ContainerId| {
-        runtime.replace_oom_score(id, |score| score >= 0, policy.score)
+        runtime.replace_oom_score(id, |score| score >= 0, policy.score);
     };
     call_runtime(runtime, container.id(), replace).await;
     container.set_oom_policy(policy);
