@@ -48,6 +48,7 @@ pub mod task_input;
 pub mod task_state;
 pub mod text;
 pub mod time;
+pub mod time_zone;
 pub mod traffic;
 pub mod user;
 pub mod virtual_addresses;

@@ -75,9 +75,9 @@ impl Interval {
     pub fn parse(schedule: &str, zone: &str) -> Option<Interval> {
         let [_, start, period] = schedule.trim().split('/').collect::<Vec<_>>()[..] else { return None };
         let exact = start.parse::<Timestamp>().ok();
-        let next = match TimeZone::get(zone.trim()) {
-            Ok(zone) => zone.to_zoned(start.trim_end_matches('Z').parse().ok()?).ok()?,
-            Err(_) => exact?.to_zoned(TimeZone::UTC),
+        let next = match model::time_zone::find(zone.trim()) {
+            Some(zone) => zone.to_zoned(start.trim_end_matches('Z').parse().ok()?).ok()?,
+            None => exact?.to_zoned(TimeZone::UTC),
         };
         Some(Interval { next, period: period.parse().ok()? })
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::problems::{Problem, ProblemKind, Subject};
 
-use super::{JobName, JobState, Mismatch, Outcome, Time, View};
+use super::{JobName, JobState, Mismatch, Outcome, Time, Trigger, View};
 
 /// A waiting job needs attention only after this time: offers arrive sooner, unless no agent has room.
 const ATTENTION_DELAY: Duration = Duration::from_secs(10);
@@ -70,7 +70,8 @@ impl View {
         self.jobs.iter().filter_map(|(name, job)| self.job_problem(now, name, job)).collect()
     }
 
-    /// The first that applies: the job has waited too long for an offer, its last run failed, or its last run was missed.
+    /// The first that applies: the job has waited too long for an offer, its last run failed, its last run was missed,
+    /// or its time zone is unknown.
     pub(crate) fn job_problem(&self, now: Time, name: &JobName, job: &JobState) -> Option<Problem> {
         let problem = |kind: ProblemKind, cause: &str, remedy: String| {
             Problem::warning(kind, Subject::new("job", name), cause, remedy).owned_by(job.spec.path(name))
@@ -102,6 +103,13 @@ impl View {
         } else if job.has_missed() && !job.is_off() && !self.settings.is_rehearsal {
             let remedy = format!("see `tepui job history {name}`, and start it with `tepui job run {name}`");
             Some(problem(ProblemKind::JobMissed, "its last run was not started in time", remedy))
+        } else if let Trigger::Schedule(schedule) = &job.spec.trigger
+            && schedule.zone().is_unknown()
+        {
+            let cause =
+                format!("it runs by UTC, because its time zone {} is unknown", schedule.zone().name());
+            let remedy = "give it another zone, or update tzdata on the servers and restart them".to_owned();
+            Some(problem(ProblemKind::JobZoneUnknown, &cause, remedy))
         } else {
             None
         }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::cron::CronLine;
 use super::interval::Interval;
 use super::time::Time;
+use super::zone::Zone;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(untagged)]
@@ -17,6 +18,13 @@ pub enum Schedule {
 }
 
 impl Schedule {
+    pub(super) fn zone(&self) -> &Zone {
+        match self {
+            Schedule::Interval(interval) => interval.zone(),
+            Schedule::Cron(line) => line.zone(),
+        }
+    }
+
     /// When a run is due. The run must exist.
     pub fn due(&self, run: u64) -> Option<Time> {
         match self {
@@ -103,7 +111,6 @@ impl Schedule {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::logic::Zone;
 
     #[test]
     fn runs_of_cron_lines_are_found_and_counted() {

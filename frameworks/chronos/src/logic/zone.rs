@@ -39,7 +39,7 @@ const SHORT_NAMES: [(&str, &str); 25] = [
 
 /// A time zone. Its rules are loaded when it is parsed, so they don't change while it is used.
 #[derive(Clone, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[serde(from = "String", into = "String")]
 pub struct Zone {
     name: String,
     rules: TimeZone,
@@ -58,9 +58,9 @@ impl Zone {
             return Ok(Zone::fixed(offset));
         }
         let expected = "a name such as America/Los_Angeles or UTC";
-        let unknown = |_| format!("'{name}' is not a valid time zone; expected {expected}");
+        let unknown = || format!("'{name}' is not a valid time zone; expected {expected}");
         let short = SHORT_NAMES.iter().find(|(short, _)| short.eq_ignore_ascii_case(name));
-        let rules = TimeZone::get(short.map_or(name, |&(_, long)| long)).map_err(unknown)?;
+        let rules = model::time_zone::find(short.map_or(name, |&(_, long)| long)).ok_or_else(unknown)?;
         Ok(Zone { name: rules.iana_name().unwrap_or(name).to_owned(), rules })
     }
 
@@ -82,6 +82,11 @@ impl Zone {
 
     pub fn is_utc(&self) -> bool {
         self.name == "UTC"
+    }
+
+    /// Whether this host lacks the rules of a stored zone, which then has the times of UTC.
+    pub(super) fn is_unknown(&self) -> bool {
+        self.rules.is_unknown()
     }
 
     pub(super) fn local(&self, time: Time) -> Option<DateTime> {
@@ -145,11 +150,10 @@ impl fmt::Debug for Zone {
     }
 }
 
-impl TryFrom<String> for Zone {
-    type Error = String;
-
-    fn try_from(name: String) -> Result<Zone, String> {
-        Zone::named(&name)
+/// Reads a stored name. That never fails, since the host that accepted the name may have had other zones.
+impl From<String> for Zone {
+    fn from(name: String) -> Zone {
+        Zone::named(&name).unwrap_or(Zone { name, rules: TimeZone::unknown() })
     }
 }
 
@@ -185,6 +189,15 @@ mod tests {
         for bad in ["", "Mars/Olympus", "+26:00", "+1:75", "+é1", "../passwd"] {
             assert!(Zone::named(bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn a_stored_zone_that_nobody_knows_keeps_its_name_and_has_the_times_of_utc() {
+        let zone: Zone = serde_json::from_str(r#""Mars/Olympus""#).unwrap();
+
+        assert!(zone.is_unknown() && !Zone::utc().is_unknown());
+        assert_eq!(zone.offset(Time::ZERO), 0);
+        assert_eq!(serde_json::to_string(&zone).unwrap(), r#""Mars/Olympus""#);
     }
 
     #[test]

@@ -97,6 +97,21 @@ fn responses_are_valid_as_definitions() {
     }
 }
 
+#[test]
+fn a_stored_job_with_an_unknown_zone_is_loaded_and_reported() {
+    for schedule in ["0 9 * * *", "R/2026-07-02T09:00:00Z/P1D"] {
+        let mut chronos = Scheduler::new();
+        chronos.put("a", json!({"schedule": schedule, "scheduleTimeZone": "Europe/Berlin"}));
+
+        chronos.edit_records("Europe/Berlin", "Mars/Olympus");
+        chronos.fail_over();
+
+        assert_eq!(chronos.show("a")["scheduleTimeZone"], "Mars/Olympus");
+        let problems = chronos.view().problems(Time::from_millis(chronos.now));
+        assert_eq!(problems[0].kind.as_str(), "job_zone_unknown", "{schedule}");
+    }
+}
+
 /// A job with nearly all fields.
 fn full() -> Value {
     json!({

@@ -64,6 +64,13 @@ impl Scheduler {
         effects
     }
 
+    /// Replaces a text in the stored records, as if another host had written them.
+    pub fn edit_records(&mut self, old: &str, new: &str) {
+        for content in self.disk.values_mut() {
+            *content = str::from_utf8(content).unwrap().replace(old, new).into_bytes();
+        }
+    }
+
     /// `tepui restore` has written a backup without jobs.
     pub fn restore_empty_backup(&mut self) {
         self.epoch += 1;

@@ -99,6 +99,7 @@ kinds! {
     JobHeld = "job_held",
     JobMissed = "job_missed",
     JobWaiting = "job_waiting",
+    JobZoneUnknown = "job_zone_unknown",
     KeyRotationStalled = "key_rotation_stalled",
     LimitNear = "limit_near",
     ListIncomplete = "list_incomplete",
