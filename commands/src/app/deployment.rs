@@ -208,7 +208,7 @@ impl Change {
         Some(format!("{id}: {}; see `tepui app explain {id}`", explained.headline))
     }
 
-    /// Warns if most requests fail at an app whose instances the change has replaced.
+    /// Warns if requests fail at an app whose instances the change has replaced.
     async fn check_requests(&self, master: &Master, apps: &[&App]) {
         let replaced = apps.iter().filter(|app| app.is_current(&self.version));
         let watched: Vec<_> = replaced.map(|&app| (app, Trigger::Requests)).collect();

@@ -37,7 +37,7 @@ pub struct TrafficReport {
     pub gateway: SocketAddr,
     /// Counts the reports since the gateway's start, so that the master notices lost ones.
     pub number: u64,
-    /// Only apps that have had requests.
+    /// Only apps that have had requests, or are failing.
     pub apps: Vec<AppReport>,
 }
 
@@ -55,6 +55,10 @@ crate::answers! {
         latencies: Latencies,
         /// Details of the last of the `failures`; may be empty.
         last_failure: String,
+        /// Why `tepui status` reports that the app's requests fail; empty if it doesn't.
+        failing: String,
+        /// False for earlier gateways, which never set `failing`.
+        is_judged: bool,
     }
 
     /// The requests that have failed at the ingress for one cause.
@@ -77,6 +81,10 @@ crate::answers! {
         points: Vec<Traffic>,
         /// Details of the last error of the ingress within the hour; may be empty.
         last_failure: String,
+        /// A gateway's current [`AppReport::failing`].
+        failing: String,
+        /// False if the master or the app's last gateway is too old to set `failing`.
+        is_judged: bool,
     }
 
     /// The requests of a period.

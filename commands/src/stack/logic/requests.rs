@@ -1,98 +1,80 @@
-//! Decides whether the requests of a service fail. Neither an open port nor a health check shows that it serves them.
+//! Waits for the gateways' verdict on the requests of a service, which is the one that `tepui status` shows. Neither an
+//! open port nor a health check shows that a service serves its requests.
 //!
-//! Gateways report sums every few seconds, so the check compares the master's figures at several times.
+//! The verdict takes some seconds to come and to go. So the check also compares the master's figures at several times:
+//! they tell whether the wait is worth it, and whether the errors go on.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::traffic::{AppTraffic, REPORT_INTERVAL, TRAFFIC_STEP};
 
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// A service with fewer requests in the current and the previous minute has too little traffic to wait for.
+/// A service with fewer requests and errors in the current and the previous minute has too little traffic to wait for.
 const MIN_REQUESTS: u64 = 10;
-/// This many 502 or 504 of the ingress are a failure. An app's own 5xx may be intended, so it takes more of them.
-const MIN_FAILURES: u64 = 3;
-const MIN_ERRORS: u64 = 10;
-/// The share of 5xx from which an unchanged service is watched. A few seconds of nothing else reach it.
-const SUSPICIOUS_PERCENT: u64 = 2;
-/// A report with a smaller share of the app's own 5xx clears it.
+const MIN_ERRORS: u64 = 3;
+/// A report with a smaller share of the app's own 5xx ends the wait.
 const CLEAN_PERCENT: u64 = 10;
 /// A report that arrives this long after the check's start covers enough of the new instances' time to clear them.
 const MIN_COVERAGE: Duration = Duration::from_secs(2);
+/// By then each gateway has sent another report.
+const REPORT_WAIT: Duration = REPORT_INTERVAL.saturating_add(POLL_INTERVAL);
 /// By then each gateway has sent a report that covers only the time since the check's start.
-const USUAL_WAIT: Duration = Duration::from_secs(2 * REPORT_INTERVAL.as_secs() + 1);
-/// The wait while most requests get 5xx, but too few to tell. [`Counts::between`] needs it to be less than a step.
+const USUAL_WAIT: Duration = REPORT_INTERVAL.saturating_add(REPORT_WAIT);
+/// The wait for a verdict while most requests fail. [`Counts::between`] needs it to be less than a step.
 const MAX_WAIT: Duration = Duration::from_secs(30);
 
-/// Which services are worth the wait.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// Which services are worth the wait. Each trigger includes those before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Trigger {
-    /// Those that have had requests lately.
-    Requests,
+    /// Those that a gateway reports as failing.
+    Verdict,
     /// Those that have had failed requests lately.
     Failures,
+    /// Those that have had requests lately.
+    Requests,
 }
 
 /// What a check has seen.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Requests {
-    /// Most succeed, or there are none, or the master doesn't provide the figures to this user.
+    /// No gateway reports the app, or it has recovered, or the master doesn't provide the figures to this user.
     Unremarkable,
-    /// The ingress has answered most with 502 or 504.
-    IngressErrors {
-        count: u64,
-        total: u64,
+    /// A gateway reports the app, and the errors go on.
+    Failing {
         cause: String,
+        /// Whether the ingress has answered most requests with 502 or 504. An app's own 5xx may be intended.
+        is_down: bool,
     },
-    /// Most have got 5xx, including the app's own.
-    AppErrors {
-        count: u64,
-        total: u64,
-    },
-    /// An unchanged app has sent many 5xx lately, and now has too few requests to tell.
-    Suspect {
-        has_new_errors: bool,
-    },
+    /// A gateway still reports the app for this cause, and no request has shown since whether it works.
+    Suspect(String),
     Unknown(String),
-}
-
-impl Requests {
-    /// Describes the errors, if there are enough to call the app failed.
-    pub fn failure(&self) -> Option<String> {
-        match self {
-            Requests::IngressErrors { count, total, cause } => {
-                Some(format!("{count} of its last {total} requests have failed at the ingress: {cause}"))
-            }
-            Requests::AppErrors { count, total } if *count >= MIN_ERRORS => {
-                Some(format!("{count} of its last {total} requests were answered with 5xx"))
-            }
-            _ => None,
-        }
-    }
 }
 
 /// Follows the figures of one app.
 #[derive(Debug)]
 pub(crate) struct Check {
-    trigger: Trigger,
     first: AppTraffic,
     previous: AppTraffic,
     previous_time: Duration,
     /// The figures after the last report that may include requests from before the check.
     baseline: Option<AppTraffic>,
+    /// Since when the app is reported without a break.
+    failing_since: Option<Duration>,
 }
 
 impl Check {
     /// `None` if the trigger doesn't apply.
     pub fn begin(first: AppTraffic, trigger: Trigger) -> Option<Check> {
         let lately = Counts::up_to_age(&first, TRAFFIC_STEP);
-        let has_traffic = trigger == Trigger::Requests && lately.requests >= MIN_REQUESTS;
-        let has_errors = lately.app_errors >= MIN_FAILURES && lately.has_app_errors(SUSPICIOUS_PERCENT);
-        if !has_traffic && !has_errors && !is_suspect(&first, trigger) && lately.failed() < MIN_FAILURES {
+        let has_failures =
+            (trigger >= Trigger::Failures || !first.is_judged) && lately.errors() >= MIN_ERRORS;
+        let has_traffic = trigger >= Trigger::Requests && lately.requests >= MIN_REQUESTS;
+        if first.failing.is_empty() && !has_failures && !has_traffic {
             return None;
         }
 
-        Some(Check { trigger, previous: first.clone(), previous_time: Duration::ZERO, first, baseline: None })
+        let previous = first.clone();
+        Some(Check { first, previous, previous_time: Duration::ZERO, baseline: None, failing_since: None })
     }
 
     /// Takes the figures that were requested `elapsed` after the first ones. `None` while it needs more.
@@ -105,57 +87,40 @@ impl Check {
         self.previous_time = elapsed;
 
         let all = Counts::between(&self.first, traffic);
-        if elapsed >= REPORT_INTERVAL + POLL_INTERVAL && all.requests == 0 {
-            return Some(self.without_requests());
-        }
+        let cause = find_cause(traffic, &all);
+        self.failing_since = cause.as_ref().and(self.failing_since.or(Some(elapsed)));
         if elapsed < REPORT_INTERVAL {
             return None;
         }
 
         let fresh = Counts::between(self.baseline.get_or_insert_with(|| traffic.clone()), traffic);
-        if elapsed < USUAL_WAIT {
+        if elapsed < if all.requests == 0 { REPORT_WAIT } else { USUAL_WAIT } {
             return None;
         }
-        if fresh.requests == 0 {
-            return Some(self.without_requests());
-        }
-        if let Some(errors) = fresh.ingress_errors() {
-            return Some(errors);
-        }
-        if !fresh.has_mostly_errors() {
-            return Some(Requests::Unremarkable);
+
+        let is_over = elapsed >= MAX_WAIT;
+        let Some(cause) = cause else {
+            return (is_over || fresh.errors() * 2 <= fresh.requests).then_some(Requests::Unremarkable);
+        };
+        if fresh.errors() == 0 {
+            return Some(Requests::Suspect(cause));
         }
 
-        // The fresh requests show that the errors go on, so those of the first report count too.
-        let counted = if all.has_mostly_errors() { all } else { fresh };
-        let errors = Requests::AppErrors { count: counted.errors(), total: counted.requests };
-        if errors.failure().is_some() {
-            return Some(errors);
-        }
-        if elapsed < MAX_WAIT {
-            return None;
-        }
-        Some(if is_suspect(traffic, self.trigger) {
-            Requests::Suspect { has_new_errors: true }
-        } else {
-            errors
-        })
-    }
-
-    fn without_requests(&self) -> Requests {
-        if is_suspect(&self.previous, self.trigger) {
-            Requests::Suspect { has_new_errors: false }
-        } else {
-            Requests::Unremarkable
-        }
+        // One client's errors are excused only once another client has been served, so a second report must agree.
+        let is_confirmed = self.failing_since.is_some_and(|since| elapsed >= since + REPORT_WAIT);
+        let is_down = fresh.gateway_errors * 2 > fresh.requests;
+        (is_over || is_confirmed).then_some(Requests::Failing { cause, is_down })
     }
 }
 
-/// Whether an app has sent many 5xx since its last clean step. That says nothing about instances that are new.
-fn is_suspect(traffic: &AppTraffic, trigger: Trigger) -> bool {
-    let unclean =
-        traffic.points.iter().take_while(|point| point.app_errors * 100 >= point.requests * CLEAN_PERCENT);
-    trigger == Trigger::Failures && unclean.map(|point| point.app_errors).sum::<u64>() >= MIN_ERRORS
+/// The gateways' verdict. Servers up to 4c2d514bd don't pass it on, so the `counts` of the check stand in for it.
+fn find_cause(traffic: &AppTraffic, counts: &Counts) -> Option<String> {
+    if traffic.is_judged {
+        return Some(traffic.failing.clone()).filter(|cause| !cause.is_empty());
+    }
+
+    let has_enough = counts.gateway_errors >= MIN_ERRORS || counts.errors() >= MIN_REQUESTS;
+    (has_enough && counts.errors() * 2 > counts.requests).then(|| "most of its requests get 5xx".to_owned())
 }
 
 #[derive(Debug, Default)]
@@ -165,8 +130,8 @@ struct Counts {
     answered: u64,
     /// The app's own 5xx responses.
     app_errors: u64,
-    /// The ingress' 502 and 504 responses, by the description of their cause. The causes of 503 have other checks.
-    failures: BTreeMap<String, u64>,
+    /// The ingress' 502 and 504 responses. The causes of 503 have other checks.
+    gateway_errors: u64,
 }
 
 impl Counts {
@@ -178,7 +143,7 @@ impl Counts {
             sum.app_errors += point.app_errors;
             sum.answered += point.requests.saturating_sub(point.ingress_errors);
             for failure in point.failures.iter().filter(|failure| matches!(failure.status, Some(502 | 504))) {
-                *sum.failures.entry(failure.description.clone()).or_default() += u64::from(failure.requests);
+                sum.gateway_errors += u64::from(failure.requests);
             }
         }
         sum
@@ -193,45 +158,25 @@ impl Counts {
         added.requests = added.requests.saturating_sub(known.requests);
         added.answered = added.answered.saturating_sub(known.answered);
         added.app_errors = added.app_errors.saturating_sub(known.app_errors);
-        for (cause, count) in &mut added.failures {
-            *count = count.saturating_sub(known.failures.get(cause).copied().unwrap_or(0));
-        }
+        added.gateway_errors = added.gateway_errors.saturating_sub(known.gateway_errors);
         added
     }
 
-    fn failed(&self) -> u64 {
-        self.failures.values().sum()
-    }
-
     fn errors(&self) -> u64 {
-        self.app_errors + self.failed()
-    }
-
-    fn has_mostly_errors(&self) -> bool {
-        self.app_errors > 0 && self.errors() * 2 > self.requests
-    }
-
-    fn has_app_errors(&self, percent: u64) -> bool {
-        self.app_errors * 100 >= self.requests * percent
+        self.app_errors + self.gateway_errors
     }
 
     fn is_clean(&self) -> bool {
-        self.answered > 0 && self.answered == self.requests && !self.has_app_errors(CLEAN_PERCENT)
-    }
-
-    fn ingress_errors(&self) -> Option<Requests> {
-        let count = self.failed();
-        if count < MIN_FAILURES || count * 2 <= self.requests {
-            return None;
-        }
-
-        let (cause, _) = self.failures.iter().max_by_key(|(_, count)| **count)?;
-        Some(Requests::IngressErrors { count, total: self.requests, cause: cause.clone() })
+        self.answered > 0
+            && self.answered == self.requests
+            && self.app_errors * 100 < self.requests * CLEAN_PERCENT
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::ops::Range;
+
     use serde_json::json;
 
     use super::*;
@@ -265,84 +210,117 @@ mod tests {
         serde_json::from_value(json!({"recent": {"seconds": now + 1}, "points": points})).unwrap()
     }
 
-    /// Runs a check from `start` on. Returns its verdict and its duration in seconds.
-    fn run(start: u32, trigger: Trigger, request_at: impl Fn(u32) -> Request) -> (Requests, u32) {
-        let Some(mut check) = Check::begin(figures(start, &request_at), trigger) else {
+    /// Runs a check from `start` on. The gateway's verdict is "failing" in the `reported` seconds; an earlier version has
+    /// none. Returns the result and the duration in seconds.
+    fn run(
+        start: u32,
+        trigger: Trigger,
+        reported: Option<&Range<u32>>,
+        request_at: impl Fn(u32) -> Request,
+    ) -> (Requests, u32) {
+        let traffic_at = |now: u32| {
+            let is_failing = reported.is_some_and(|seconds| seconds.contains(&(now / 5 * 5)));
+            let failing = if is_failing { "it fails" } else { "" }.to_owned();
+            AppTraffic { failing, is_judged: reported.is_some(), ..figures(now, &request_at) }
+        };
+        let Some(mut check) = Check::begin(traffic_at(start), trigger) else {
             return (Requests::Unremarkable, 0);
         };
+
         let mut seconds = 0;
         loop {
             seconds += 1;
-            let traffic = figures(start + seconds, &request_at);
-            if let Some(requests) = check.observe(Duration::from_secs(u64::from(seconds)), &traffic) {
+            if let Some(requests) =
+                check.observe(Duration::from_secs(u64::from(seconds)), &traffic_at(start + seconds))
+            {
                 return (requests, seconds);
             }
         }
+    }
+
+    const NEVER: Option<&Range<u32>> = Some(&(0..0));
+
+    fn failing(is_down: bool) -> Requests {
+        Requests::Failing { cause: "it fails".to_owned(), is_down }
     }
 
     #[test]
     fn only_failures_after_the_rollout_count() {
         // Each position between two reports, and around the end of a step.
         for start in 105..125 {
-            let change = |before: Request, after: Request| {
-                run(start, Trigger::Requests, |second| if second < start { before } else { after })
-            };
-            let (verdict, _) = change(Request::Served, Request::Broken);
-            assert!(
-                verdict.failure().is_some_and(|why| why.ends_with("at the ingress: it broke")),
-                "{start}: {verdict:?}"
+            let change =
+                |before: Request, after: Request, reported: Range<u32>| {
+                    run(start, Trigger::Requests, Some(&reported), |second| {
+                        if second < start { before } else { after }
+                    })
+                };
+
+            assert_eq!(change(Request::Served, Request::Broken, start + 8..999).0, failing(true), "{start}");
+            assert_eq!(
+                change(Request::Served, Request::AppError, start + 20..999).0,
+                failing(false),
+                "{start}"
             );
-            assert_eq!(change(Request::Broken, Request::Served).0, Requests::Unremarkable, "{start}");
-            assert_eq!(change(Request::Broken, Request::Absent).0, Requests::Unremarkable, "{start}");
-            assert_eq!(change(Request::AppError, Request::Served).0, Requests::Unremarkable, "{start}");
-            assert_eq!(change(Request::AppError, Request::Absent).0, Requests::Unremarkable, "{start}");
-            let (verdict, _) = change(Request::Served, Request::AppError);
-            assert!(verdict.failure().is_some_and(|why| why.ends_with("5xx")), "{start}: {verdict:?}");
-            let (verdict, seconds) = change(Request::Served, Request::Served);
+            for error in [Request::Broken, Request::AppError] {
+                assert_eq!(change(error, Request::Served, 0..999).0, Requests::Unremarkable, "{start}");
+                assert_eq!(change(error, Request::Absent, 0..start).0, Requests::Unremarkable, "{start}");
+            }
+            let (verdict, seconds) = change(Request::Served, Request::Served, 0..0);
             assert!(verdict == Requests::Unremarkable && seconds <= 7, "{start}: {seconds}");
         }
     }
 
     #[test]
-    fn a_minority_of_failures_passes() {
-        let some_fail = |second: u32| if second % 5 < 2 { Request::Broken } else { Request::Served };
-        assert_eq!(run(104, Trigger::Requests, some_fail), (Requests::Unremarkable, 11));
-    }
+    fn errors_that_the_gateway_excuses_pass() {
+        for error in [Request::Broken, Request::AppError] {
+            let mostly = |second: u32| if second.is_multiple_of(5) { Request::Served } else { error };
 
-    #[test]
-    fn an_apps_own_errors_count_if_they_are_ten_and_the_majority() {
-        let fails = |period: u32, others: Request| {
-            let request_at =
-                |second: u32| if second.is_multiple_of(period) { Request::AppError } else { others };
-            run(104, Trigger::Requests, request_at).0.failure().is_some()
-        };
-        assert!(fails(2, Request::Absent));
-        assert!(!fails(4, Request::Absent));
-        assert!(!fails(3, Request::Served));
-    }
-
-    #[test]
-    fn silence_does_not_clear_an_unchanged_app() {
-        let until_100 = |second: u32| if second < 100 { Request::AppError } else { Request::Absent };
-        for start in [110, 1000] {
-            assert_eq!(
-                run(start, Trigger::Failures, until_100).0,
-                Requests::Suspect { has_new_errors: false }
-            );
+            assert_eq!(run(104, Trigger::Requests, NEVER, mostly).0, Requests::Unremarkable);
+            assert_eq!(run(104, Trigger::Requests, Some(&(115..120)), mostly).0, Requests::Unremarkable);
+            assert_eq!(run(104, Trigger::Verdict, NEVER, mostly), (Requests::Unremarkable, 0));
         }
+    }
 
-        let recovered = |second: u32| if second == 500 { Request::Served } else { until_100(second) };
-        assert_eq!(run(1000, Trigger::Failures, recovered), (Requests::Unremarkable, 0));
+    #[test]
+    fn a_service_is_down_only_if_the_ingress_fails_most_requests() {
+        let some_fail = |second: u32| if second % 5 < 2 { Request::Broken } else { Request::Served };
+
+        assert_eq!(run(104, Trigger::Requests, NEVER, some_fail), (Requests::Unremarkable, 11));
+        assert_eq!(run(104, Trigger::Requests, Some(&(0..999)), some_fail).0, failing(false));
+    }
+
+    #[test]
+    fn a_quiet_app_is_suspect_only_while_the_gateway_reports_it() {
+        let until_100 = |second: u32| if second < 100 { Request::AppError } else { Request::Absent };
+
+        for start in [110, 600] {
+            let result = |reported: Range<u32>| run(start, Trigger::Failures, Some(&reported), until_100).0;
+            assert_eq!(result(10..700), Requests::Suspect("it fails".to_owned()));
+            assert_eq!(result(10..100), Requests::Unremarkable);
+        }
+    }
+
+    #[test]
+    fn the_figures_of_an_earlier_server_stand_in_for_its_verdict() {
+        let fails = |period: u32, error: Request, others: Request| {
+            let request_at = |second: u32| if second.is_multiple_of(period) { error } else { others };
+            matches!(run(104, Trigger::Verdict, None, request_at).0, Requests::Failing { .. })
+        };
+
+        assert!(fails(2, Request::AppError, Request::Absent));
+        assert!(fails(4, Request::Broken, Request::Absent));
+        assert!(!fails(4, Request::AppError, Request::Absent));
+        assert!(!fails(3, Request::AppError, Request::Served));
     }
 
     #[test]
     fn nothing_waits_without_recent_traffic() {
         let until =
             |end: u32| move |second: u32| if second < end { Request::Served } else { Request::Absent };
-        assert_eq!(run(30, Trigger::Requests, until(5)), (Requests::Unremarkable, 0));
-        assert_eq!(run(200, Trigger::Requests, until(100)), (Requests::Unremarkable, 0));
-        assert_eq!(run(30, Trigger::Requests, until(20)), (Requests::Unremarkable, 6));
-        assert_eq!(run(30, Trigger::Failures, |_| Request::Served), (Requests::Unremarkable, 0));
-        assert_ne!(run(30, Trigger::Failures, |_| Request::Broken).0, Requests::Unremarkable);
+
+        assert_eq!(run(30, Trigger::Requests, NEVER, until(5)), (Requests::Unremarkable, 0));
+        assert_eq!(run(200, Trigger::Requests, NEVER, until(100)), (Requests::Unremarkable, 0));
+        assert_eq!(run(30, Trigger::Requests, NEVER, until(20)), (Requests::Unremarkable, 6));
+        assert_eq!(run(30, Trigger::Failures, NEVER, |_| Request::Served), (Requests::Unremarkable, 0));
     }
 }

@@ -79,16 +79,16 @@ pub(crate) fn judge(app: &App, demand: Demand, evidence: &Evidence) -> Verdict {
         return find_overdue(app).map_or(Verdict::Pending(shortfall), Verdict::Failed);
     }
 
-    if let Some(failure) = evidence.requests.failure() {
-        return Verdict::Failed(format!("{failure}; see `tepui app explain {}`", app.id));
+    if let Requests::Failing { cause, .. } = &evidence.requests {
+        return Verdict::Failed(format!("{cause}; see `tepui app explain {}`", app.id));
     }
     match (&evidence.closed_routes, &evidence.requests) {
         (Ok(closed), _) if !closed.is_empty() => Verdict::Failed(closed.join("; ")),
         (Err(why), _) => Verdict::Unknown(format!("the state of its routes is unknown: {why}")),
         (_, Requests::Unknown(why)) => Verdict::Unknown(format!("its requests are unknown: {why}")),
-        (_, Requests::Suspect { .. }) => Verdict::Pending(
-            "it has answered with 5xx lately, and has too few requests to show that it works".to_owned(),
-        ),
+        (_, Requests::Suspect(cause)) => {
+            Verdict::Pending(format!("{cause}, and no request has shown since that it works"))
+        }
         _ => Verdict::Working,
     }
 }
@@ -186,7 +186,7 @@ mod tests {
             (Ok(Vec::new()), Requests::Unknown("503".to_owned()), "unknown"),
             (Err("503".to_owned()), Requests::Unremarkable, "unknown"),
             (Ok(vec!["closed".to_owned()]), Requests::Unknown("503".to_owned()), "failed"),
-            (Ok(Vec::new()), Requests::Suspect { has_new_errors: false }, "pending"),
+            (Ok(Vec::new()), Requests::Suspect("it fails".to_owned()), "pending"),
         ] {
             let evidence = Evidence { closed_routes, requests, ..Evidence::new(&app) };
             assert_eq!(kind(&judge(&app, Demand::Settled, &evidence)), expected, "{evidence:?}");

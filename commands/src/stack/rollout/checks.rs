@@ -19,7 +19,7 @@ use crate::stack::read::evidence::{closed_routes, watch_requests};
 use crate::stack::read::feed::Feed;
 use crate::stack::{Clients, warn};
 
-/// The ids whose 5xx after the rollout would be the plan's fault, since most of their requests get none now. That
+/// The ids whose 5xx after the rollout would be the plan's fault, since their requests don't fail now. That
 /// includes unchanged apps: a proxy fails with the service behind it.
 pub(super) async fn find_guarded(clients: &Clients, plan: &Plan) -> anyhow::Result<BTreeSet<String>> {
     if !plan.has_changes() && !plan.is_resumed {
@@ -27,16 +27,11 @@ pub(super) async fn find_guarded(clients: &Clients, plan: &Plan) -> anyhow::Resu
     }
 
     let apps = Feed::new(&clients.marathon, &plan.stack.name).next().await?.apps;
-    let watched: Vec<_> = apps.iter().map(|app| (app, Trigger::Failures)).collect();
+    let watched: Vec<_> = apps.iter().map(|app| (app, Trigger::Verdict)).collect();
     let mut guarded: BTreeSet<String> = selected(plan).map(|(object, _)| object.id.clone()).collect();
     guarded.retain(|id| !plan.broken.excused.contains(id));
     for (app, requests) in apps.iter().zip(watch_requests(&clients.master, &watched).await) {
-        if matches!(
-            requests,
-            Requests::IngressErrors { .. }
-                | Requests::AppErrors { .. }
-                | Requests::Suspect { has_new_errors: true }
-        ) {
+        if matches!(requests, Requests::Failing { .. }) {
             guarded.remove(&app.id);
         }
     }
@@ -68,7 +63,7 @@ impl Checks<'_> {
 
             let id = &app.id;
             match verdict {
-                Verdict::Failed(why) if evidence.requests.failure().is_some() => {
+                Verdict::Failed(why) if matches!(evidence.requests, Requests::Failing { .. }) => {
                     if self.is_caused(app, &evidence.requests) {
                         Box::pin(failed_output::print_running(&self.clients.marathon, app)).await;
                         errors.push(visible(&format!("{id}: {why}")));
@@ -131,7 +126,7 @@ impl Checks<'_> {
 
     fn is_caused(&self, app: &App, requests: &Requests) -> bool {
         self.guarded.contains(&app.id)
-            || (self.is_replaced(app) && matches!(requests, Requests::IngressErrors { .. }))
+            || (self.is_replaced(app) && matches!(requests, Requests::Failing { is_down: true, .. }))
     }
 
     /// Prints the state and the addresses of an app, after waiting until `deadline` for its ports to open. Returns the

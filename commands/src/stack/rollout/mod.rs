@@ -108,7 +108,7 @@ pub(crate) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
     Box::pin(run_guarding(clients, plan, wait, reruns, BTreeSet::new())).await
 }
 
-/// Like [`run`] with [`Wait::Works`], but it also fails if an app begins to answer most requests with 5xx.
+/// Like [`run`] with [`Wait::Works`], but it also fails if an app's requests begin to fail.
 pub(crate) async fn run_strictly(clients: &Clients, plan: &Plan, reruns: bool) -> anyhow::Result<Outcome> {
     let guarded = Box::pin(checks::find_guarded(clients, plan)).await?;
     Box::pin(run_guarding(clients, plan, Wait::Works, reruns, guarded)).await

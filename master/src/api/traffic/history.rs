@@ -52,6 +52,16 @@ struct AppHistory {
     /// Oldest first.
     steps: VecDeque<Step>,
     last_failure: String,
+    failing: Option<Failing>,
+    is_judged: bool,
+}
+
+/// A gateway's verdict on an app. Each report repeats it, so it lasts until that gateway's next one.
+#[derive(Debug)]
+struct Failing {
+    cause: String,
+    gateway: SocketAddr,
+    report_number: u64,
 }
 
 impl AppHistory {
@@ -102,8 +112,16 @@ impl TrafficHistory {
             None => (time > MAX_SILENCE).then_some(time),
         };
         for app in &report.apps {
-            if !self.add(step, app) {
+            if has_requests(app) && !self.add(step, app) {
                 lost = Some(time);
+            }
+            if let Some(history) = self.apps.get_mut(&app.path) {
+                history.is_judged = app.is_judged;
+                if !app.failing.is_empty() {
+                    let cause = shortened(&app.failing);
+                    history.failing =
+                        Some(Failing { cause, gateway: report.gateway, report_number: report.number });
+                }
             }
         }
         self.gateways.insert(report.gateway, Gateway { number: report.number, reported: time, lost });
@@ -128,7 +146,16 @@ impl TrafficHistory {
                 ..self.traffic(&step.counts)
             });
         }
-        AppTraffic { recent, hour, points, last_failure }
+
+        let failing = app.failing.as_ref().filter(|failing| self.is_current(failing, time));
+        let failing = failing.map(|failing| failing.cause.clone()).unwrap_or_default();
+        AppTraffic { recent, hour, points, last_failure, failing, is_judged: app.is_judged }
+    }
+
+    fn is_current(&self, failing: &Failing, time: u32) -> bool {
+        self.gateways.get(&failing.gateway).is_some_and(|gateway| {
+            gateway.number == failing.report_number && time.saturating_sub(gateway.reported) <= MAX_SILENCE
+        })
     }
 
     /// Sums an app's requests in the last `step_count` steps, including the unfinished one at `time`.
@@ -247,6 +274,11 @@ impl TrafficHistory {
     }
 }
 
+fn has_requests(report: &AppReport) -> bool {
+    let counts = [report.successes, report.client_errors, report.app_errors];
+    !report.failures.is_empty() || counts.iter().chain(&report.latencies).any(|count| *count > 0)
+}
+
 fn shortened(text: &str) -> String {
     text.chars().take(MAX_TEXT).collect()
 }
@@ -284,6 +316,29 @@ mod tests {
         fn web(&self, time: u64) -> AppTraffic {
             self.history.app_traffic(self.start + Duration::from_secs(time), "/web", &[host(1), host(2)])
         }
+    }
+
+    #[test]
+    fn a_verdict_lasts_until_its_gateway_omits_it_or_falls_silent() {
+        let mut fixture = Fixture::new();
+        let failing =
+            || vec![AppReport { failing: "it breaks".to_owned(), is_judged: true, ..successes("/web", 0) }];
+        fixture.report(0, 1, 0, vec![successes("/web", 1)]);
+        assert!(!fixture.web(0).is_judged);
+
+        fixture.report(65, 1, 1, failing());
+        fixture.report(66, 2, 0, Vec::new());
+        let traffic = fixture.web(66);
+        assert_eq!(
+            (traffic.failing.as_str(), traffic.is_judged, traffic.points.len()),
+            ("it breaks", true, 1)
+        );
+
+        fixture.report(70, 1, 2, Vec::new());
+        assert_eq!(fixture.web(70).failing, "");
+
+        fixture.report(75, 1, 3, failing());
+        assert_eq!(fixture.web(95).failing, "");
     }
 
     #[test]

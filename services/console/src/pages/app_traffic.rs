@@ -90,7 +90,7 @@ impl Requests {
 
 impl Charts {
     fn new(traffic: &AppTraffic) -> Charts {
-        let AppTraffic { recent, hour, points, last_failure } = traffic;
+        let AppTraffic { recent, hour, points, last_failure, .. } = traffic;
         let peak = points.iter().map(|point| point.requests).max().unwrap_or(0);
         let peak_latency = points.iter().filter_map(|point| point.p95_ms).max();
 

@@ -68,15 +68,21 @@ impl Baseline {
     fn advance(&mut self, totals: Vec<AppTotals>) -> Vec<AppReport> {
         let mut previous = std::mem::take(&mut self.0);
         let mut reports = Vec::new();
-        for AppTotals { path, counts, last_failure, .. } in totals {
+        for AppTotals { path, counts, last_failure, failing, .. } in totals {
             let Some(path) = path else { continue };
             let before =
                 previous.remove(&path).filter(|before| !is_reset(before, &counts)).unwrap_or_default();
             if counts.by_class != before.by_class
                 || counts.failures != before.failures
                 || counts.latency_buckets != before.latency_buckets
+                || failing.is_some()
             {
-                let mut report = AppReport { path: path.clone(), ..difference(&before, &counts) };
+                let mut report = AppReport {
+                    path: path.clone(),
+                    failing: failing.unwrap_or_default(),
+                    is_judged: true,
+                    ..difference(&before, &counts)
+                };
                 if let Some(last) = last_failure
                     && !report.failures.is_empty()
                 {
@@ -150,7 +156,13 @@ mod tests {
 
     fn totals(by_class: [u64; 5], failures: &[(Cause, u64)]) -> Vec<AppTotals> {
         let counts = Counts { by_class, failures: failures.iter().copied().collect(), ..Counts::default() };
-        vec![AppTotals { app: "/web".to_owned(), path: Some("/web".to_owned()), counts, last_failure: None }]
+        vec![AppTotals {
+            app: "/web".to_owned(),
+            path: Some("/web".to_owned()),
+            counts,
+            last_failure: None,
+            failing: None,
+        }]
     }
 
     #[test]
@@ -168,7 +180,21 @@ mod tests {
         assert!(baseline.advance(later).is_empty());
 
         let restarted = baseline.advance(totals([0, 7, 0, 0, 0], &[]));
-        assert_eq!(restarted, [AppReport { path: "/web".to_owned(), successes: 7, ..AppReport::default() }]);
+        assert_eq!(
+            restarted,
+            [AppReport { path: "/web".to_owned(), successes: 7, is_judged: true, ..AppReport::default() }]
+        );
+    }
+
+    #[test]
+    fn a_failing_app_is_reported_without_new_requests() {
+        let mut baseline = Baseline::default();
+        let mut totals = totals([0, 0, 0, 0, 10], &[]);
+        baseline.advance(totals.clone());
+
+        totals[0].failing = Some("it breaks".to_owned());
+
+        assert_eq!(baseline.advance(totals)[0].failing, "it breaks");
     }
 
     #[test]

@@ -90,6 +90,8 @@ pub(in crate::ingress) struct AppCounters {
     /// Whether the app has begun a response since the last [`AppCounters::take_has_answered`].
     has_answered: AtomicBool,
     failures: Mutex<AppFailures>,
+    /// The cause of the problem that the monitor has last found.
+    failing: Mutex<Option<String>>,
 }
 
 #[derive(Debug, Default)]
@@ -168,6 +170,14 @@ impl AppCounters {
             latency_sum: Duration::from_micros(load(&self.latency_micros)),
             failures,
         }
+    }
+
+    pub(super) fn set_failing(&self, cause: Option<String>) {
+        *lock(&self.failing) = cause;
+    }
+
+    pub(super) fn failing(&self) -> Option<String> {
+        lock(&self.failing).clone()
     }
 
     pub(super) fn failure_count(&self) -> u64 {

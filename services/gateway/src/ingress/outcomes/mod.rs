@@ -51,6 +51,8 @@ pub(crate) struct AppTotals {
     pub path: Option<String>,
     pub counts: Counts,
     pub last_failure: Option<LastFailure>,
+    /// Why `tepui status` reports that its requests fail. Deploys follow this verdict.
+    pub failing: Option<String>,
 }
 
 impl Outcomes {
@@ -63,6 +65,7 @@ impl Outcomes {
                 path: counters.path.clone(),
                 counts: counters.counts(),
                 last_failure: counters.last_failure(),
+                failing: counters.failing(),
             })
         };
         lock(&self.0).iter().filter_map(totals).collect()

@@ -78,11 +78,13 @@ impl Monitor {
                 satisfied_client: counters.satisfied_client(),
             };
             let has_mostly_errors = state.errors.observe(responses, &sample.instances);
-            if let Some(cause) = state.tracker.observe(now, sample) {
-                problems.push(failing_requests(app.workload, cause));
-            } else if has_mostly_errors {
-                problems.push(answers_with_errors(app.workload));
-            }
+            let unreachable = sample.is_unreachable.then(|| "the ingress can't connect to it".to_owned());
+            let problem = match state.tracker.observe(now, sample) {
+                Some(cause) => Some(failing_requests(app.workload, cause)),
+                None => has_mostly_errors.then(|| answers_with_errors(app.workload)),
+            };
+            counters.set_failing(problem.as_ref().map(|problem| problem.cause.clone()).or(unreachable));
+            problems.extend(problem);
 
             if lines < MAX_LINES && state.log_failures(now, &name, &counters) {
                 lines += 1;

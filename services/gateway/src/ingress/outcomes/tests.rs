@@ -152,6 +152,11 @@ async fn failing_requests_are_a_problem_of_the_team() {
     assert_eq!(problem.path.as_deref(), Some("/shop/web"));
     assert!(problem.cause.ends_with(Cause::Broken.description()), "{problem}");
     assert!(monitor.check(start + Duration::from_secs(6), &table, &|_| true).is_empty());
+
+    let verdict = || cluster.ingress.metrics.outcomes.totals().remove(0).failing;
+    assert!(verdict().is_some(), "an unreachable app fails a deploy too");
+    monitor.check(start + Duration::from_secs(7), &table, &|_| false);
+    assert_eq!(verdict(), None);
 }
 
 #[tokio::test]
@@ -170,6 +175,7 @@ async fn an_apps_own_errors_are_a_problem() {
     let [problem] = problems.as_slice() else { panic!("{problems:?}") };
     assert_eq!(problem.kind, ProblemKind::RequestsFailing);
     assert!(problem.cause.ends_with("5xx"), "{problem}");
+    assert_eq!(cluster.ingress.metrics.outcomes.totals()[0].failing.as_ref(), Some(&problem.cause));
 }
 
 #[tokio::test]
