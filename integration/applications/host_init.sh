@@ -21,6 +21,10 @@ echo "nameserver $GATEWAY" >/etc/resolv.conf
 # An agent tells a reboot from its own restart by this ID.
 cat /proc/sys/kernel/random/uuid >/run/boot/id
 mount --bind /run/boot/id /proc/sys/kernel/random/boot_id
+if [ -e "$WORK/$name.meminfo" ]; then
+    mount --bind "$WORK/$name.meminfo" /proc/meminfo
+    echo 0 >"$HOST_CGROUP/cgroup.procs"
+fi
 # As under systemd; `rslave` mounts need it. The mounts were private until now, so nothing propagates out of this host.
 mount --make-rshared /
 

@@ -32,6 +32,33 @@ END
     await "the registry answers" curl -fsS "http://$REGISTRY/v2/"
 }
 
+# limit_disk NAME MEGABYTES: gives a host a file system of its own, before its boot.
+limit_disk() {
+    mkdir "$WORK/$1"
+    truncate --size="$2M" "$WORK/$1.disk"
+    mkfs.ext4 -q "$WORK/$1.disk"
+    mount -o loop "$WORK/$1.disk" "$WORK/$1"
+}
+
+# limit_memory NAME MEGABYTES: caps the only host with its containers, before its boot. Its own processes are in $HOST_CGROUP.
+limit_memory() {
+    local group=/sys/fs/cgroup/$CGROUP_PREFIX
+    if [ -e /sys/fs/cgroup/cgroup.controllers ]; then
+        mkdir "$group"
+        echo "$2M" >"$group/memory.max"
+        [ ! -e "$group/memory.swap.max" ] || echo 0 >"$group/memory.swap.max"
+    else
+        group=/sys/fs/cgroup/memory/$CGROUP_PREFIX
+        mkdir "$group"
+        echo "$2M" >"$group/memory.limit_in_bytes"
+        echo 0 >"$group/memory.swappiness"
+    fi
+
+    export HOST_CGROUP=$group/system
+    mkdir "$HOST_CGROUP"
+    printf '%s: %d kB\n' MemTotal $(($2 * 1024)) MemFree $(($2 * 512)) MemAvailable $(($2 * 512)) >"$WORK/$1.meminfo"
+}
+
 # boot_host NAME COMMAND…
 boot_host() {
     local name=$1

@@ -7,22 +7,9 @@ set -euo pipefail
 HERE=$(cd "$(dirname "$0")" && pwd)
 PROJECT=$1
 ENGINE=$2
-# The user's contexts and settings must not lead a client to another cluster.
-unset "${!TEPUI_@}" "${!MESOS_@}" "${!DOCKER_@}" "${!COMPOSE_@}" "${!XDG_@}" {http,https,all}_proxy {HTTP,HTTPS,ALL}_PROXY
-export HOME=$WORK
-umask 022
-# shellcheck source=tools/scripts/common.sh
-. "$HERE/../../tools/scripts/common.sh"
-# shellcheck source=integration/applications/helpers.sh
-. "$HERE/helpers.sh"
-# shellcheck source=integration/applications/hosts.sh
-. "$HERE/hosts.sh"
-# shellcheck source=/dev/null
-. "$HERE/engines/$ENGINE.sh"
+# shellcheck source=integration/applications/setup.sh
+. "$HERE/setup.sh"
 
-# The address at which clients find published ports.
-HOST=$(address_of host1)
-export HOST
 KEYS=()
 RUN_ID=$RANDOM$RANDOM
 
@@ -30,11 +17,6 @@ RUN_ID=$RANDOM$RANDOM
 prepare() { :; }
 # shellcheck source=/dev/null
 . "$HERE/projects/$PROJECT/steps.sh"
-
-begin() {
-    echo "$1" >"$WORK/step"
-    echo "== [$SECONDS s] $1"
-}
 
 # Reads all earlier values back, and then stores one more under the given key.
 check_data() {
@@ -47,15 +29,6 @@ check_data() {
     KEYS+=("$1")
 }
 
-describe_failure() {
-    TIMEOUT=15
-    echo "== the services"
-    compose ps -a || true
-    compose logs --tail 15 || true
-    tail -n 10 "$WORK"/host?.log || true
-}
-
-trap '[ $? -eq 0 ] || describe_failure' EXIT
 begin boot
 mkdir "$WORK/projects"
 cp -r "$HERE/projects/$PROJECT" "$WORK/projects/"

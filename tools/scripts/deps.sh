@@ -101,6 +101,7 @@ openssh-client|scp|the client of an SFTP server
 git|git|the client of Gitea
 bind9-dnsutils|dig|the client of dnsmasq
 curl|curl|calls the applications
+e2fsprogs|mkfs.ext4|makes a small disk
 jq|jq|writes image manifests"
 deny='python3|/usr/bin/python3|fetches cargo-deny
 python3-venv|/usr/share/doc/python3-venv|keeps what it needs apart'

@@ -11,13 +11,17 @@ cd "$(dirname "$0")/../.."
 
 projects=integration/applications/projects
 all=("$projects"/*)
-all=("${all[@]##*/}")
+all=("${all[@]##*/}" bad-day)
 named=$#
 [ $# -gt 0 ] || set -- "${all[@]}"
 compose_files=()
 for name; do
     [[ " ${all[*]} " == *" $name "* ]] || die "unknown application $name; choose from: ${all[*]}"
-    compose_files+=("$projects/$name/compose.yaml")
+    if [ "$name" = bad-day ]; then
+        compose_files+=(integration/applications/bad-day/compose.yaml)
+    else
+        compose_files+=("$projects/$name/compose.yaml")
+    fi
 done
 case ${ENGINE:-} in
 '') engines=(docker tepui) ;;
@@ -47,18 +51,19 @@ integration/applications/build_images.sh "$IMAGES" "${images[@]}"
 
 failed=()
 for name; do
+    script=(integration/applications/life_cycle.sh "$name")
+    [ "$name" != bad-day ] || script=(integration/applications/bad-day/run.sh)
     for engine in "${engines[@]}"; do
         step "$name on $engine"
         work=$(mktemp -d --tmpdir tepui-application-XXXXXX)
         chmod 755 "$work"
-        if WORK=$work bash tools/bench/src/peers/confine.sh integration/applications/life_cycle.sh "$name" "$engine" \
-            </dev/null >"$work/steps.log" 2>&1; then
+        if WORK=$work bash tools/bench/src/peers/confine.sh "${script[@]}" "$engine" </dev/null >"$work/steps.log" 2>&1; then
             [ -n "${TEPUI_KEEP:-}" ] || rm -rf "$work"
         else
             cat "$work/steps.log"
             failed+=("$name on $engine, in the step '$(cat "$work/step" 2>/dev/null || echo sandbox)'")
             # The hosts' disks hold unpacked images.
-            [ -n "${TEPUI_KEEP:-}" ] || rm -rf "$work"/host?/
+            [ -n "${TEPUI_KEEP:-}" ] || rm -rf "$work"/host?/ "$work"/host?.disk
         fi
         [ ! -d "$work" ] || echo "the logs are in $work"
     done

@@ -9,6 +9,10 @@ compose() {
     limited docker-compose --progress=plain "$@"
 }
 
+start_single_host() {
+    start_engine
+}
+
 start_engine() {
     # daemon.sh runs until its standard input is closed.
     boot_host host1 bash -c 'sleep infinity | "$@"' bash "$HERE/../docker/daemon.sh" "$WORK/host1/docker" \
