@@ -13,6 +13,7 @@ use command_line::invocation::{CommandError, CommandResult, run_async, usage};
 use command_line::print::{self, visible};
 use http::Method;
 use model::overview::VolumeState;
+use model::services::STACK_LABEL;
 use serde_json::{Value, json};
 
 use super::definition::{self, Changes, DefinitionFlags};
@@ -252,10 +253,12 @@ impl Update {
 
 /// Refuses a version that mounts other data. Marathon gets a whole definition, and can't tell that it is a rollback.
 fn check_place(id: &PathId, current: &Value, earlier: &Value) -> anyhow::Result<()> {
+    let stack = current["labels"][STACK_LABEL].as_str().unwrap_or("STACK");
     ensure!(
         current["labels"][IN_PLACE_LABEL] == earlier["labels"][IN_PLACE_LABEL],
         "{id} runs --in_place, and a rollback never switches to a copy or another directory; deploy that version's \
-         Compose file with `tepui compose up -d`"
+         Compose file with `tepui compose -p {} up -d`",
+        visible(stack)
     );
     Ok(())
 }

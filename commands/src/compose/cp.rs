@@ -59,8 +59,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         let is_running = scope.tasks(&tasks).values().flatten().any(|task| !task.is_terminal());
         if !is_running && !is_upload {
             bail!(visible(&format!(
-                "the service {service} is not running; to read a file of its volumes, run `tepui compose run -T \
-                 --no-deps --entrypoint cat {service} {path}`"
+                "the service {service} is not running; to read a file of its volumes, run `tepui compose -p {} run -T \
+                 --no-deps --entrypoint cat {service} {path}`",
+                scope.stack
             )));
         }
 

@@ -46,7 +46,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         let tasks = clients.master.tasks().await?;
         let failures = signal_all(&clients.master, &scope, &tasks, signal).await;
         scope.warn_about_outdated_files(&clients.master, &tasks).await;
-        check_delivery(failures)
+        check_delivery(&scope.stack, failures)
     })?;
     Ok(ExitCode::SUCCESS)
 }
@@ -75,7 +75,9 @@ pub(super) async fn stop(
     }
     let unconfirmed = Box::pin(Unconfirmed::fetch(&clients.marathon, &clients.master)).await?;
     let checks = services.definitions().map(|workload| unconfirmed.check_stop(&workload));
-    services::fail_with(checks.chain([check_delivery(failures)]).filter_map(Result::err).collect())
+    services::fail_with(
+        checks.chain([check_delivery(&scope.stack, failures)]).filter_map(Result::err).collect(),
+    )
 }
 
 /// Sends the signal to each replica, and returns the number of those that didn't get it.
@@ -107,7 +109,10 @@ async fn signal_all(master: &Master, scope: &Scope, tasks: &[Task], signal: u32)
     failures
 }
 
-fn check_delivery(failures: usize) -> anyhow::Result<()> {
-    ensure!(failures == 0, "{failures} of the replicas didn't get the signal; see `tepui compose ps -a`");
+fn check_delivery(stack: &str, failures: usize) -> anyhow::Result<()> {
+    ensure!(
+        failures == 0,
+        "{failures} of the replicas didn't get the signal; see `tepui compose -p {stack} ps -a`"
+    );
     Ok(())
 }

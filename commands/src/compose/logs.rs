@@ -232,7 +232,7 @@ impl StackLogs {
 
         if found.tasks.is_empty() && running.is_empty() {
             print::note(format_args!(
-                "{}: no stored instance was found; see `tepui compose ps -a`",
+                "{0}: no stored instance was found; see `tepui compose -p {0} ps -a`",
                 self.scope.stack
             ));
         }
@@ -274,7 +274,10 @@ impl StackLogs {
             return self.follow(master, async || None).await;
         }
         if sources.is_empty() {
-            print::note(format_args!("{}: nothing has started; see `tepui compose ps -a`", self.scope.stack));
+            print::note(format_args!(
+                "{0}: nothing has started; see `tepui compose -p {0} ps -a`",
+                self.scope.stack
+            ));
         }
 
         let mut unreadable_count = 0;

@@ -49,8 +49,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
             .find(|port| port.target == container_port && port.protocol() == protocol)
             .with_context(|| {
                 format!(
-                    "{} doesn't publish {container_port}/{protocol}; `tepui compose ps` lists its ports",
-                    visible(service)
+                    "{} doesn't publish {container_port}/{protocol}; `tepui compose -p {} ps` lists its ports",
+                    visible(service), scope.stack
                 )
             })?;
         Ok(port.publication().socket())

@@ -60,10 +60,11 @@ pub(super) fn select_all<'a>(
 ) -> anyhow::Result<Vec<&'a Task>> {
     let active = replicas(&scope.tasks(tasks).remove(service).unwrap_or_default());
     let service = visible(service);
-    ensure!(!active.is_empty(), "the service {service} is not running; see `tepui compose ps -a`");
+    let advice = format!("see `tepui compose -p {} ps -a`", scope.stack);
+    ensure!(!active.is_empty(), "the service {service} is not running; {advice}");
     let Some(index) = matches.get_one::<u16>("index") else { return Ok(active.into_values().collect()) };
     let task = active.get(&usize::from(*index));
-    Ok(vec![*task.with_context(|| format!("{service}-{index} is not running; see `tepui compose ps -a`"))?])
+    Ok(vec![*task.with_context(|| format!("{service}-{index} is not running; {advice}"))?])
 }
 
 /// The replica of `--index`, or else the default one.

@@ -357,7 +357,10 @@ fn launch_of(scope: &Scope, app: &App, edited: Option<&BTreeMap<String, Value>>)
         return Some(Launch::Change(change));
     }
     let name = scope.name_of(&app.id);
-    print::note(visible(&format!("{}: stays scaled to 0; `tepui compose start {name}` starts it", app.id)));
+    print::note(visible(&format!(
+        "{}: stays scaled to 0; `tepui compose -p {} start {name}` starts it",
+        app.id, scope.stack
+    )));
     None
 }
 
@@ -518,8 +521,9 @@ async fn start(
     let missing = scope.selected.iter().find(|name| !deployed.contains(*name));
     ensure!(
         missing.is_none() && !deployed.is_empty(),
-        "{} is not deployed; `tepui compose up -d` creates it",
-        visible(missing.unwrap_or(&scope.stack))
+        "{} is not deployed; `tepui compose -p {} up -d` creates it",
+        visible(missing.unwrap_or(&scope.stack)),
+        scope.stack
     );
     for app in services.apps.iter().filter(|app| restarts && app.instances > 0) {
         Box::pin(crate::stack::read::capacity::check_restart(clients, app)).await?;

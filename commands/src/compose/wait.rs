@@ -48,7 +48,7 @@ async fn wait(clients: &Clients, scope: &Scope) -> anyhow::Result<u8> {
     scope.check_origin(&clients.master).await?;
     let mut rows = Box::pin(ps::rows(clients, scope)).await?;
     if let Some(name) = scope.selected.iter().find(|name| rows.iter().all(|row| row.service != **name)) {
-        bail!("{} is not deployed; `tepui compose up -d` creates it", visible(name));
+        bail!("{} is not deployed; `tepui compose -p {} up -d` creates it", visible(name), scope.stack);
     }
 
     let mut pending: BTreeMap<&String, Awaited> =

@@ -64,7 +64,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 let service = OneShotService::find(flags, &job, refusal).await?;
                 ensure!(
                     arguments.is_empty(),
-                    "{job} is a Compose service; `tepui compose run` replaces its command"
+                    "{job} is a Compose service; `tepui compose -p {} run` replaces its command",
+                    service.stack()
                 );
                 return Box::pin(run_service(&service, &job, waits, limit, as_json)).await;
             }
@@ -111,7 +112,9 @@ async fn run_service(
     }
     let end = async { service.wait_for_end(&service.start(true).await?).await };
     let run = tokio::time::timeout(limit.unwrap_or(Duration::MAX), end).await;
-    let run = run.map_err(|_| anyhow!("{job} has not finished in time; see `tepui compose ps -a`"))??;
+    let run = run.map_err(|_| {
+        anyhow!("{job} has not finished in time; see `tepui compose -p {} ps -a`", service.stack())
+    })??;
     report(job, &serde_json::from_value(run)?, as_json)
 }
 

@@ -40,6 +40,10 @@ fn has_finished(app: &App) -> bool {
 }
 
 impl OneShotService {
+    pub fn stack(&self) -> &str {
+        self.id.as_str().trim_start_matches('/').rsplit_once('/').unwrap_or_default().0
+    }
+
     /// Finds the service after Chronos has refused a request for the job. Without one, that `refusal` is the error.
     pub async fn find(flags: &Flags, job: &JobName, refusal: Error) -> anyhow::Result<OneShotService> {
         // The default Marathon may belong to another cluster than a Chronos that was named.

@@ -128,6 +128,9 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
     options.is_name_implied = project.name.is_none();
     let source = files::read(project, &options.selection.named)?;
     let name = &source.name();
+    if let Some(project) = source.project() {
+        options.selection.respell(project);
+    }
 
     block_on(async {
         let clients = Clients::connect(flags).await.map_err(|error| source.prefer_own_errors(error))?;

@@ -98,7 +98,7 @@ async fn build(
     let summary = if services.is_empty() {
         format!("{name}: nothing to build")
     } else {
-        format!("{name}: built {services}; deploy with `tepui compose up -d`")
+        format!("{name}: built {services}; deploy with `tepui compose -p {name} up -d`")
     };
     print::note(visible(&summary));
     Ok(())

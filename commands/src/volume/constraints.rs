@@ -6,6 +6,7 @@ use api::definition::Definition;
 use api::labels::PROJECT_PATHS_LABEL;
 use client::Agent;
 use command_line::print::{self, visible};
+use model::services::STACK_LABEL;
 
 pub(super) fn note_pin(workload: &str, host: &str) {
     print::note(visible(&format!(
@@ -16,12 +17,13 @@ pub(super) fn note_pin(workload: &str, host: &str) {
 /// Requires that an app or a job can run on an agent once it is repinned.
 pub(super) fn check(definition: &Definition, agent: &Agent) -> anyhow::Result<()> {
     let name = visible(definition.id());
+    let stack = visible(definition.label(STACK_LABEL).unwrap_or("STACK"));
     ensure!(
         definition.label(PROJECT_PATHS_LABEL).is_none()
             || definition.pinned_host().is_none_or(|host| host == agent.hostname),
-        "{name} mounts its project in place, which doesn't move; run `tepui compose stop` and remove the pin first (for an \
-         app, `tepui app update {name} --constraint=`). Afterwards move the project to {}, and run `tepui compose up -d \
-         --in_place --adopt` there",
+        "{name} mounts its project in place, which doesn't move; run `tepui compose -p {stack} stop` and remove the pin \
+         first (for an app, `tepui app update {name} --constraint=`). Afterwards move the project to {}, and run `tepui \
+         compose -p {stack} up -d --in_place --adopt` there",
         visible(&agent.hostname)
     );
 

@@ -7,6 +7,7 @@ extern crate self as api;
 
 pub mod admission;
 mod body;
+pub mod compose_commands;
 pub mod constraints;
 mod count;
 pub mod definition;

@@ -140,7 +140,7 @@ pub(super) fn problems(networks: &Networks, state: &State) -> Vec<Problem> {
     }
     for stack in without_tag {
         let why = "an earlier version of the agent started them";
-        problems.push(problem(stack, why, "run `tepui compose restart` in the stack's project"));
+        problems.push(problem(stack, why, &format!("run `tepui compose -p {stack} restart`")));
     }
     problems
 }

@@ -191,10 +191,11 @@ pub(crate) fn require_spare_quota(app: &App, quotas: &[RoleQuota]) -> anyhow::Re
     let Some(role) = quotas.iter().find(|role| role.name == app.role) else { return Ok(()) };
     anyhow::ensure!(
         Amounts::left_of(role).places_for(Amounts::from_fn(|name| amount_of(app, name))) >= 1.0,
-        "{}: the quota of {} has no room for the instance that starts first; use `tepui compose stop` and `start`, \
-         or set update_config.order to stop-first",
+        "{}: the quota of {} has no room for the instance that starts first; use `tepui compose -p {} stop` and \
+         `start`, or set update_config.order to stop-first",
         app.id,
-        app.role
+        app.role,
+        app.labels.get(model::services::STACK_LABEL).and_then(|stack| stack.as_str()).unwrap_or("STACK")
     );
     Ok(())
 }

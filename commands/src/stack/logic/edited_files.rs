@@ -197,7 +197,10 @@ pub(crate) fn plan(
 
         let (mut definition, edited) = graft(old, &object.definition);
         if definition.secret_files() != object.definition.secret_files() {
-            let text = format!("{}: its mounts have changed; `tepui compose up -d` applies that", object.id);
+            let text = format!(
+                "{}: its mounts have changed; `tepui compose -p {} up -d` applies that",
+                object.id, stack.name
+            );
             findings.warnings.push(Location::default().problem(text));
         }
         if !edited.is_empty() {

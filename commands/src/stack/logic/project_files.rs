@@ -153,7 +153,7 @@ pub(crate) fn note_early_copies(
         if differs && snapshot.volumes.contains(volume) {
             findings.notes.push(object.location.problem(format!(
                 "this run updates the files in {target}, which it shares with {service}. A restart of {service} brings \
-                 the old ones back; `tepui compose up -d {service}` deploys the new ones"
+                 the old ones back; `tepui compose -p {} up -d {service}` deploys the new ones", plan.stack.name
             )));
         }
     }
@@ -242,7 +242,7 @@ pub(crate) fn check(
                     Err(why) if needs_merge => findings.errors.push(unknown(why)),
                     Err(why) if overwrites => findings.notes.push(unknown(why)),
                     _ if overwrites => {}
-                    _ => report_conflicts(changes, directory, location, options, findings),
+                    _ => report_conflicts(&facts.name, changes, directory, location, options, findings),
                 }
                 all_changes.push(changes.clone());
             }
@@ -274,6 +274,7 @@ fn describe_mixture(facts: &Facts, volume: &str, mixed: &BTreeSet<String>) -> St
 
 /// Reports the files that have changed both in the project and in the volume.
 fn report_conflicts(
+    stack: &str,
     changes: &FileChanges,
     directory: &Directory,
     location: &Location,
@@ -290,7 +291,7 @@ fn report_conflicts(
         } else {
             findings.errors.push(location.problem(format!(
                 "{conflict}. To use the project's, give --overwrite_files to `up` or `apply`. To keep the volume's, \
-                 replace the project's with the output of `tepui compose run -T --no-deps --entrypoint cat \
+                 replace the project's with the output of `tepui compose -p {stack} run -T --no-deps --entrypoint cat \
                  {service} {path}`"
             )));
         }

@@ -71,7 +71,7 @@ pub(crate) fn announce(stand_in: &StandIn, plan: &mut Plan, snapshot: &Snapshot,
     if snapshot.owned_by(stack).any(|key| ids.contains(&key.id)) {
         findings.errors.push(at.problem(format!(
             "service {service}: agents have no Docker socket, and the ingress doesn't replace a deployed service; remove \
-             the mount, or first run `tepui compose down {service}`"
+             the mount, or first run `tepui compose -p {stack} down {service}`"
         )));
     } else if let Some([router, winner]) = labels::find_outranked(&app_labels) {
         findings.errors.push(at.problem(format!(

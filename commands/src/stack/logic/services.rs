@@ -31,6 +31,17 @@ impl ServiceSelection {
         self.recreate && (self.named.is_empty() || self.named.iter().any(|name| name == service))
     }
 
+    /// Replaces a name as an app's id has it, such as `my-web`, by the project's, such as `My_Web`. The commands that
+    /// agents advise have no other if the service has no DNS alias for it.
+    pub fn respell(&mut self, project: &Project) {
+        let ids = |service: &str| compose::translate::ids(&project.name, service);
+        for name in self.named.iter_mut().filter(|name| !project.services.contains_key(*name)) {
+            if let Some(service) = project.services.keys().find(|service| ids(service) == ids(name)) {
+                name.clone_from(service);
+            }
+        }
+    }
+
     /// The named services with their dependencies.
     pub fn resolve<'a>(&'a self, project: &'a Project) -> anyhow::Result<BTreeSet<&'a str>> {
         let service_names: Vec<&str> = project.services.keys().map(String::as_str).collect();

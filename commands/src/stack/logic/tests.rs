@@ -175,7 +175,7 @@ fn ingress_stands_in_only_for_a_traefik_that_is_not_deployed() {
     assert_eq!(plan.remarks, ["shop: the ingress stands in for the Traefik service proxy"]);
 
     let (_, findings) = Cluster::running(&with("command: --api")).plan(&yaml, &Options::default()).unwrap();
-    assert!(errors(&findings).contains("`tepui compose down proxy`"));
+    assert!(errors(&findings).contains("`tepui compose -p shop down proxy`"));
 
     for (priority, is_refused) in [(1, false), (100, true)] {
         let router = "traefik.http.routers";

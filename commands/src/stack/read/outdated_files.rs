@@ -192,7 +192,8 @@ pub(crate) async fn warn_about(master: &Master, project: &Project, mut tasks: BT
         };
         warn(format_args!(
             "{service}: the container's copy of {names}{more} is older than the project's, or from another checkout; \
-             `tepui compose up -d {service}` sends your files"
+             `tepui compose -p {} up -d {service}` sends your files",
+            project.name
         ));
     }
 }

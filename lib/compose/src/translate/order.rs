@@ -79,7 +79,7 @@ fn runs_once(service: &Service<'_>, must_be_healthy: bool) -> bool {
     if (never_restarts && !looks_like_job) || text.starts_with("on-failure") {
         service.warn(
             policy,
-            "it restarts after every exit until its next update, or `tepui compose up -d --force-recreate`",
+            &format!("it restarts after every exit until its next update, or {}", service.recreate_command()),
         );
     }
     looks_like_job

@@ -81,10 +81,13 @@ impl Service<'_> {
     pub fn warn_until_update(&self, node: &Node, feature: &str) {
         self.warn(
             node,
-            &format!(
-                "{feature} has no effect until its next update, or `tepui compose up -d --force-recreate`"
-            ),
+            &format!("{feature} has no effect until its next update, or {}", self.recreate_command()),
         );
+    }
+
+    /// The command that replaces it, in backticks.
+    pub fn recreate_command(&self) -> String {
+        format!("`tepui compose -p {} up -d --force_recreate {}`", self.context.stack, self.name)
     }
 
     /// Its app or job in the cluster.

@@ -129,7 +129,9 @@ pub(super) fn join(service: &Service<'_>, overlays: &mut Vec<String>) {
         } else if service.has(Behaviour::SharedNetworks) || is_deployed_in(service, &overlay) {
             overlays.push(overlay);
         } else if let Some(network) = service.context.project.networks.get(key) {
-            let when = "only after their next update, or `tepui compose up -d --force_recreate`";
+            let stack = &service.context.stack;
+            let when =
+                format!("only after their next update, or `tepui compose -p {stack} up -d --force_recreate`");
             service
                 .context
                 .note(network, &format!("network {key}: deployed services meet other projects in it {when}"));

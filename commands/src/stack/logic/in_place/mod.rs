@@ -73,7 +73,9 @@ pub(crate) fn apply_flag(facts: &Facts, options: &mut Options) -> Step<()> {
 
     // Only the first command of a stack records the settings of a `run`.
     if options.is_one_off && facts.record.as_ref().is_some_and(|record| record.last_result.is_some()) {
-        return refuse(&format!("{name} doesn't run in {place}; first run `tepui compose up -d --in_place`"));
+        return refuse(&format!(
+            "{name} doesn't run in {place}; first run `tepui compose -p {name} up -d --in_place`"
+        ));
     }
 
     if let Some(old) = &old {
@@ -277,18 +279,19 @@ fn check_copies(facts: &Facts, plan: &Plan, findings: &mut Findings) -> Step<()>
         return Ok(());
     }
 
+    let stop = format!("`tepui compose -p {} stop`", facts.name);
     let with_data = facts.copies_with_data(copies.clone())?;
     for volume in &copies {
         let message = if with_data.contains(volume) {
             format!(
-                "--in_place: the copy {volume} holds data that the project lacks. Run `tepui compose stop` and `tepui \
+                "--in_place: the copy {volume} holds data that the project lacks. Run {stop} and `tepui \
                  volume export {volume} copy.tar`. Move its source in the project aside, and unpack the archive in its \
                  place with `sudo tar --numeric-owner --exclude=.tepui-copied -xpf copy.tar -C DIR` (a single file is \
                  named {SINGLE_FILE}). Then run `tepui volume delete {volume}`, and this command again"
             )
         } else if running(facts).any(|definition| definition.named_volumes().contains(volume)) {
             format!(
-                "--in_place: a service may still write to the copy {volume} when it stops; run `tepui compose stop`, and \
+                "--in_place: a service may still write to the copy {volume} when it stops; run {stop}, and \
                  this command again"
             )
         } else {
@@ -314,8 +317,9 @@ pub(crate) fn check_release(
         ensure!(
             is_deployed || label == Some(place.as_str()),
             "that release didn't run --in_place in {}, and a rollback never switches to a copy or another directory; deploy \
-             its Compose file there with `tepui compose up -d`",
-            visible(&place)
+             its Compose file there with `tepui compose -p {} up -d`",
+            visible(&place),
+            release.name
         );
     }
     Ok(())

@@ -56,8 +56,8 @@ enum PlacementError {
     Obstacle(#[from] Obstacle),
     #[error(
         "services that share a volume run on one agent, but their volumes are on different agents: {0}. Bring them \
-         together with `tepui volume move VOLUME AGENT`; `tepui compose down SERVICE` instead moves a service's anonymous \
-         volumes to the trash"
+         together with `tepui volume move VOLUME AGENT`; `tepui compose -p STACK down SERVICE` instead moves a service's \
+         anonymous volumes to the trash"
     )]
     Scattered(String),
     #[error("the volumes are on {0}, which the placement constraints exclude")]

@@ -18,7 +18,7 @@ pub(crate) fn named_target(
     }
     // Its networks, counts and anonymous volumes are gone, and a new start may need its migrations.
     let Some(last) = &record.last_result else {
-        bail!("{name} is down; start it with `tepui apply` or `tepui compose up`, and then roll it back");
+        bail!("{name} is down; start it with `tepui compose -p {name} up -d`, and then roll it back");
     };
     let resumed = if last.is_success { None } else { record.settings.rollback_target };
     let Some(number) = requested.or(resumed) else { return Ok(None) };

@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::PathId;
+use api::compose_commands::recreate_command;
 use model::problems::{Problem, ProblemKind, Subject};
 use model::replicas::{AgentStanding, ReplicaRecord, ReplicaState};
+use model::services::ALIASES_LABEL;
 use model::{AgentId, Moment, Resources};
 use sdk::explanation::{Explanation, ExplanationRow};
 
@@ -20,8 +22,14 @@ const LOSS_TIME: Duration = Duration::from_secs(24 * 3600);
 /// Most apps that the description of holds names.
 const MAX_HOLDERS: usize = 3;
 const FREE_SPACE: &str = "It starts once space is freed there.";
-const FREE_SPACE_OR_RECREATE: &str = "It starts once space is freed there. `tepui compose up -d --force_recreate SERVICE` \
-    discards its files outside volumes, and lets it start on any agent that its volumes allow.";
+
+/// The remedy for a replica whose kept files are on a full disk.
+fn advise_recreation(id: &PathId, spec: &Spec) -> String {
+    let command = recreate_command(id.as_str(), spec.labels.get(ALIASES_LABEL).map_or("", String::as_str));
+    format!(
+        "{FREE_SPACE} {command} discards its files outside volumes, and lets it start on any agent that its volumes allow."
+    )
+}
 
 fn row(record: &ReplicaRecord, reason: String) -> ExplanationRow {
     ExplanationRow { place: record.host.clone(), agent_id: Some(record.agent.to_string()), reason }
@@ -113,7 +121,7 @@ impl View {
         }
 
         let mut rows = Vec::new();
-        let mut remedy = "`tepui agents list` shows its state.";
+        let mut remedy = "`tepui agents list` shows its state.".to_owned();
         let awaited = self.replicas.vacancies_of(id).iter().filter(|vacancy| vacancy.is_awaited());
         for known in awaited.filter_map(|vacancy| self.replicas.get(id, &vacancy.slot)) {
             let record = &known.state.record;
@@ -121,7 +129,8 @@ impl View {
                 rows.push(row(record, "it is down or can't start tasks".to_owned()));
             } else if self.is_low_on_disk(&record.agent) {
                 rows.push(row(record, "its disk is full".to_owned()));
-                remedy = if record.root.is_some() { FREE_SPACE_OR_RECREATE } else { FREE_SPACE };
+                remedy =
+                    if record.root.is_some() { advise_recreation(id, spec) } else { FREE_SPACE.to_owned() };
             }
         }
         if rows.len() < waiting as usize {
