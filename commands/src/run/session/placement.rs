@@ -26,7 +26,12 @@ pub(super) fn watched_paths(options: &RunOptions) -> Option<String> {
         .iter()
         .flat_map(|volume| ["/", top.as_str()].map(|home| volume.path(workload.as_str(), home)));
     let paths: Vec<String> = paths.flatten().map(|path| path.to_string()).collect();
-    (!paths.is_empty()).then(|| paths.join("\n"))
+    // Only a framework that watches gets offers from an agent with a full disk.
+    (!paths.is_empty() || is_in_place(options)).then(|| paths.join("\n"))
+}
+
+fn is_in_place(options: &RunOptions) -> bool {
+    options.task.labels.iter().any(|(key, _)| key == api::labels::PROJECT_PATHS_LABEL)
 }
 
 impl Run {
@@ -55,7 +60,8 @@ impl Run {
     pub(super) fn volume_demand(&self) -> Demand {
         let volumes = named_in(self.options.task.container.as_ref());
         let map = self.volumes.clone().unwrap_or_default();
-        map.demand(workload(&self.options).as_str(), self.options.role.as_str(), &volumes, Terms::single())
+        let terms = Terms { is_in_place: is_in_place(&self.options), ..Terms::single() };
+        map.demand(workload(&self.options).as_str(), self.options.role.as_str(), &volumes, terms)
     }
 
     /// The agents that the task's named volumes allow. There is no restriction while the records are unknown.

@@ -2,6 +2,7 @@
 
 use api::JobName;
 use api::constraints::{is_host_pin, is_hostname};
+use api::labels::PROJECT_PATHS_LABEL;
 use model::AgentId;
 use model::named_volumes::{NamedVolume, VolumePath};
 use model::volumes::{Demand, Terms, VolumeMap, named_in_parameters};
@@ -41,7 +42,8 @@ pub(super) fn demand(map: &VolumeMap, role: &str, name: &JobName, spec: &Spec) -
     if spec.task.container.is_none() {
         return Demand::default();
     }
-    let mut demand = map.demand(&spec.path(name), role, &named_volumes(spec), Terms::single());
+    let terms = Terms { is_in_place: spec.about.labels.contains_key(PROJECT_PATHS_LABEL), ..Terms::single() };
+    let mut demand = map.demand(&spec.path(name), role, &named_volumes(spec), terms);
     map.exclude(&mut demand, |copy| {
         let agent = Agent::new(AgentId::from(copy.agent_id.as_str()), copy.host.clone());
         spec.task

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::constraints::is_hostname;
+use api::labels::PROJECT_PATHS_LABEL;
 use api::{InstanceId, PathId};
 use model::named_volumes::{NamedVolume, VolumePath};
 use model::replicas::{ReplicaRecord, for_replica};
@@ -165,7 +166,8 @@ impl NamedVolumes {
 
     /// The named volumes of a definition by path, before replicas and placement terms are applied.
     pub(super) fn resolve(&self, settings: &Settings, id: &PathId, spec: &Spec) -> Demand {
-        self.known.map.demand(id.as_str(), settings.role_of(spec), &named_volumes(spec), Terms::default())
+        let terms = Terms { is_in_place: spec.labels.contains_key(PROJECT_PATHS_LABEL), ..Terms::default() };
+        self.known.map.demand(id.as_str(), settings.role_of(spec), &named_volumes(spec), terms)
     }
 
     /// The named volumes that one replica needs, without the copies that its constraints or recorded hosts rule out.

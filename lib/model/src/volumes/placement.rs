@@ -31,6 +31,9 @@ pub struct Terms {
     /// Whether it waits if nothing tells which of several copies has its data.
     #[serde(skip)]
     pub never_guesses: bool,
+    /// Whether it mounts paths of its Compose project in place. Its host is then pinned, and has that data.
+    #[serde(skip)]
+    pub is_in_place: bool,
 }
 
 impl Terms {
@@ -256,8 +259,12 @@ impl VolumeMap {
         }
     }
 
-    /// Whether one of a workload's volumes exists on an agent.
+    /// Whether one of a workload's volumes exists on an agent, or it needs only its project there.
     pub fn has_data_on(&self, demand: &Demand, agent: &str) -> bool {
+        if demand.mounts.is_empty() {
+            return demand.terms.is_in_place;
+        }
+
         let mut copies = demand.mounts.keys().flat_map(|path| self.copies(path));
         copies.any(|copy| copy.agent_id == agent && copy.state == Presence::Present)
     }

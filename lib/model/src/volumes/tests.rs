@@ -91,6 +91,19 @@ fn an_agent_with_a_full_disk_takes_only_workloads_whose_volumes_it_has() {
 }
 
 #[test]
+fn a_full_disk_takes_a_project_in_place_but_not_its_new_volume() {
+    let mut map = map("");
+    map.context = MapContext { low_on_disk: ["h1".to_owned()].into(), ..MapContext::default() }.into();
+    let terms = Terms { is_in_place: true, ..Terms::single() };
+
+    let only_project = Demand { terms: terms.clone(), ..Demand::default() };
+    let with_volume = Demand { terms, ..demand(&map, 1, "") };
+
+    assert!(map.place(&only_project).unwrap().allows("h1"));
+    assert!(map.place(&with_volume).unwrap().is_disk_full("h1"));
+}
+
+#[test]
 fn a_moved_workload_does_not_return_to_its_stale_copy() {
     let mut map = map("/a@h1=/db /a@h2");
     let mut copies = map.copies("/a").to_vec();

@@ -1,6 +1,8 @@
 //! Applies the placement rule to every launch, and names the ids of its volumes for the agent.
 
+use api::labels::PROJECT_PATHS_LABEL;
 use model::named_volumes::{NamedVolume, VolumePath};
+use model::services::label;
 use model::volumes::marks::MARKS_LABEL;
 use model::volumes::transfers::VolumeRef;
 use model::volumes::{
@@ -36,14 +38,15 @@ pub(in crate::logic) fn check_launch(
     Ok(demands)
 }
 
-/// Whether a task or its executor uses a volume or a kept root that exists on the agent.
+/// Whether a task or its executor uses a volume, a kept root or a project that exists on the agent.
 fn has_data_here(context: LaunchContext<'_>, task: &v1::TaskInfo) -> bool {
     let map = &context.state.volumes.map;
+    let is_in_place = label(task.labels.as_ref(), PROJECT_PATHS_LABEL).is_some();
     let demand = map.demand(
         context.path_of(task).as_str(),
         context.offer.role.as_str(),
         &all_named_volumes(task),
-        Terms::default(),
+        Terms { is_in_place, ..Terms::default() },
     );
     persistence_ids(task).next().is_some()
         || map.has_data_on(&demand, context.agent.id.as_str())
