@@ -89,7 +89,9 @@ pub struct KillRequest {
 }
 
 impl KillRequest {
-    pub(crate) const DISK_QUOTA: Self = Self { grace: Duration::ZERO, why: Some(KillReason::DiskQuota) };
+    pub(crate) fn for_disk_usage(grace: Duration) -> Self {
+        Self { grace, why: Some(KillReason::DiskQuota) }
+    }
 }
 
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;

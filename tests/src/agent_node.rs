@@ -312,7 +312,7 @@ impl World {
             }
             Effect::Reattach { run } => self.reattach(index, &run.container),
             Effect::Kill { container, grace } => self.kill(index, container, grace),
-            Effect::Evict { container } => self.kill(index, container, Duration::ZERO),
+            Effect::Evict { container, grace } => self.kill(index, container, grace),
             Effect::Destroy { container } => self.destroy(index, &container),
             Effect::DeleteRoot { root } => self.delete_root(index, root),
             // No API call launches a container here.

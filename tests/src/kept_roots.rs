@@ -31,7 +31,11 @@ impl World {
             return self.report_violation(format!("the root {id} returns after its deletion"));
         }
 
-        let root = KeptRoot { path: launch.paths[0].clone(), container: Some(launch.run.container.clone()) };
+        let root = KeptRoot {
+            path: launch.paths[0].clone(),
+            container: Some(launch.run.container.clone()),
+            aliases: String::new(),
+        };
         host.roots.present.insert(id.to_owned(), root);
     }
 

@@ -59,6 +59,7 @@ faketime|faketime|lets the wall clock jump
 haproxy|haproxy|balances the load of an app that is upgraded
 postgresql|pg_ctlcluster|a database that teams run in a container
 restic|restic|backups of volumes
+btrfs-progs|mkfs.btrfs|a disk with subvolumes
 rsync|rsync|copies volumes in the migration guide
 redis-tools|redis-check-rdb|a cache in a Compose stack
 nginx|nginx|its web server

@@ -240,7 +240,8 @@ model::flags! {
         /// Take no new tasks while a disk with --work_dir, --docker_store_dir or --runtime_dir has less free space: a
         /// size, a percentage, or both (the lower one applies). 0 turns this off.
         min_free_disk: String = "5%,1GB",
-        /// Below --min_free_disk, kill a workload whose own growth fills the disk. On in new clusters of `tepui server`.
+        /// Below --min_free_disk, stop a workload that fills the disk, unless it has a writable volume or host path.
+        /// On in new clusters of `tepui server`.
         enforce_min_free_disk: bool,
         /// Fail an image pull before it takes the disk below --min_free_disk. Unused images are removed first.
         pulls_keep_min_free_disk: bool,

@@ -34,6 +34,8 @@ pub struct Container {
     pub has_started: bool,
     /// Set when it is killed for exceeding its disk quota: a message with its usage.
     pub(super) over_quota: Option<String>,
+    /// The grace period of that kill.
+    pub(super) eviction_grace: Option<Duration>,
     /// Latest results of its checks.
     pub(super) checked: Option<CheckResults>,
     /// Whether and how it has exited.
@@ -191,6 +193,7 @@ impl State {
             networks: Vec::new(),
             has_started: false,
             over_quota: None,
+            eviction_grace: None,
             checked: None,
             state: ContainerState::Running,
             is_closed: false,

@@ -121,8 +121,8 @@ pub enum Effect {
     Reattach { run: Arc<RunId>, task: Option<RunningTask> },
     /// Kill a container, also while it is starting: SIGTERM, and SIGKILL after the grace period.
     Kill { container: ContainerId, grace: Duration },
-    /// Kill a container at once for exceeding its disk quota, and record this cause.
-    Evict { container: ContainerId },
+    /// Kill a container for its disk usage, and record this cause.
+    Evict { container: ContainerId, grace: Duration },
     /// Remove all remains of a container but its sandbox: processes, cgroups, snapshot, exit record.
     Destroy { container: ContainerId },
     /// Remove the same of a container that has exited, but keep its exit record.

@@ -127,6 +127,12 @@ pub enum Event {
         /// Usage and quota, for users.
         why: String,
     },
+    /// The disk guard stops an executor's container, whose tasks get their grace periods.
+    DiskFilled {
+        container: ContainerId,
+        /// Cause and remedy, for users.
+        why: String,
+    },
     /// A sandbox was deleted, or the deletion failed.
     Collected {
         removed: bool,

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::replicas::{ROOT_LABEL, is_root_id};
-use model::services::label;
+use model::services::{ALIASES_LABEL, label};
 use model::{ContainerId, Instant};
 use runtime::IdRange;
 use security::access::Path;
@@ -25,6 +25,8 @@ pub struct KeptRoot {
     pub path: Path,
     /// The container that uses it, or has used it last.
     pub container: Option<ContainerId>,
+    /// The further names of its service, for messages; empty until the first launch since the agent's start.
+    pub aliases: String,
 }
 
 /// What a root was created for. It is stored beside the files, so a new field needs a default.
@@ -130,11 +132,11 @@ impl View {
 impl State {
     /// Gives a new command task the root that it names, if any. Returns the reason if it can't have it.
     pub(super) fn claim_root(&mut self, run: &RunId) -> Result<(), String> {
-        let Some((id, path)) = self.wanted_root(run) else { return Ok(()) };
+        let Some((id, wanted)) = self.wanted_root(run) else { return Ok(()) };
 
         if let Some(root) = self.roots.all.get(&id) {
             // An older master passes on any label that a scheduler sets.
-            if !root.path.is_root() && root.path != path {
+            if !root.path.is_root() && root.path != wanted.path {
                 return Err(format!("The kept root {id} belongs to another workload"));
             }
             if let Some(user) = &root.container
@@ -146,17 +148,18 @@ impl State {
         }
 
         self.roots.unwanted.remove(&id);
-        let root = KeptRoot { path, container: Some(run.container.clone()) };
-        Arc::make_mut(&mut self.roots.all).insert(id, root);
+        Arc::make_mut(&mut self.roots.all).insert(id, wanted);
         Ok(())
     }
 
-    /// The root id and the path of a command task.
-    fn wanted_root(&self, run: &RunId) -> Option<(String, Path)> {
+    /// The root that a command task names, with its id.
+    fn wanted_root(&self, run: &RunId) -> Option<(String, KeptRoot)> {
         let executor = self.executor(run)?;
         let ExecutorKind::Command(task) = &executor.kind else { return None };
         let id = root_id(task)?.to_owned();
-        Some((id, self.frameworks.get(&run.framework)?.paths_of(executor).pop()?))
+        let path = self.frameworks.get(&run.framework)?.paths_of(executor).pop()?;
+        let aliases = label(task.labels.as_ref(), ALIASES_LABEL).unwrap_or_default().to_owned();
+        Some((id, KeptRoot { path, container: Some(run.container.clone()), aliases }))
     }
 
     /// Deletes the unused roots that are released or have expired.

@@ -1,12 +1,16 @@
 //! Validates a task's resource limits, and kills containers that exceed their disk quota.
 
+use std::time::Duration;
+
 use model::resources::Amount;
 use model::size::format_bytes;
 use model::{ContainerId, Milli, Resources};
 use wire::v1;
 use wire::v1::task_status::Reason;
 
+use super::containers::within;
 use super::effect::Effect;
+use super::kills::grace_of;
 use super::state::{Stage, State};
 use super::status::StatusDraft;
 
@@ -58,15 +62,40 @@ pub fn to_bytes(megabytes: Milli) -> u64 {
 impl State {
     /// Kills a container that exceeds its disk quota. Mesos: at once, as `disk/du` does.
     pub(super) fn over_disk_quota(&mut self, id: &ContainerId, why: String) {
+        self.evict(id, why, Duration::ZERO);
+    }
+
+    /// Stops each task of an executor with its own signal and grace period. A custom executor gets the signal instead.
+    pub(super) fn stop_disk_writer(&mut self, id: &ContainerId, why: &str) {
+        let mut graces = Vec::new();
+        for container in within(&self.containers, id) {
+            if let Some(task) = self.task_in(&container.id).and_then(|key| self.task(&key)) {
+                graces.push((container.id.clone(), grace_of(&task.info, &self.settings)));
+            }
+        }
+        if graces.is_empty() {
+            graces.push((id.clone(), self.settings.shutdown_grace));
+        }
+
+        for (container, grace) in graces {
+            self.evict(&container, why.to_owned(), grace);
+        }
+    }
+
+    /// Kills a container for its disk usage. A repetition can only shorten the grace period.
+    fn evict(&mut self, id: &ContainerId, why: String, grace: Duration) {
         let task = self.task_in(id).and_then(|key| self.task(&key));
         let is_being_killed = task.is_some_and(|task| task.stage != Stage::Running || task.kill.is_some());
         let Some(container) = self.container_mut(id) else { return };
         // If it is being killed already, the first reason counts.
-        if is_being_killed || !container.is_running() || container.over_quota.is_some() {
+        let is_needed = container.eviction_grace.map_or(!is_being_killed, |earlier| grace < earlier);
+        if !is_needed || !container.is_running() {
             return;
         }
-        container.over_quota = Some(why);
-        self.effects.push(Effect::Evict { container: id.clone() });
+
+        container.over_quota.get_or_insert(why);
+        container.eviction_grace = Some(grace);
+        self.effects.push(Effect::Evict { container: id.clone(), grace });
     }
 }
 

@@ -170,6 +170,7 @@ impl State {
             Event::Collected { removed: true } => self.counts.removals += 1,
             Event::Collected { removed: false } => self.counts.failed_removals += 1,
             Event::DiskQuotaExceeded { container, why } => self.over_disk_quota(&container, why),
+            Event::DiskFilled { container, why } => self.stop_disk_writer(&container, &why),
             Event::KillContainer { container, grace, caller } => {
                 self.kill_container(&container, grace, caller);
             }

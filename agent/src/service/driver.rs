@@ -308,7 +308,9 @@ impl EventLoop {
                 Effect::Kill { container, grace } => {
                     self.containers.kill(&container, KillRequest { grace, why: None });
                 }
-                Effect::Evict { container } => self.containers.kill(&container, KillRequest::DISK_QUOTA),
+                Effect::Evict { container, grace } => {
+                    self.containers.kill(&container, KillRequest::for_disk_usage(grace));
+                }
                 Effect::Resize { container, resources, limits } => {
                     self.containers.resize(&container, &resources, &limits);
                 }

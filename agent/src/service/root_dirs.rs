@@ -46,7 +46,8 @@ impl RootDir {
             // A root that can't be read fails its own launches, not the agent's start.
             let directory = RootDir::new(paths, &id);
             let path = directory.stamp().ok().flatten().map_or_else(access::Path::root, |stamp| stamp.path);
-            roots.insert(id, KeptRoot { path, container: directory.container().ok().flatten() });
+            let container = directory.container().ok().flatten();
+            roots.insert(id, KeptRoot { path, container, aliases: String::new() });
         }
         Ok(roots)
     }

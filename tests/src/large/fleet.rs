@@ -168,7 +168,7 @@ impl Member {
                     self.schedule_event(now, run.container.clone(), event);
                 }
             }
-            Effect::Kill { container, .. } | Effect::Evict { container } => {
+            Effect::Kill { container, .. } | Effect::Evict { container, .. } => {
                 let killed = Some(KillCause::Requested);
                 let exit = ContainerExit { status: ExitStatus::Signal(15), shortage: None, killed };
                 self.schedule_event(now, container, ContainerEvent::Exited(exit));

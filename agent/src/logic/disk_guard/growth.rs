@@ -1,6 +1,6 @@
-//! Attributes the changes of one directory's size to its writers.
+//! The changes of one directory's size between its walks.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use model::Instant;
@@ -18,10 +18,6 @@ pub(super) struct Growth {
 }
 
 impl Growth {
-    pub(super) fn amount(self) -> u64 {
-        u64::try_from(self.since_mark.max(self.recent)).unwrap_or(0)
-    }
-
     /// The growth of several directories. Data that has moved between them cancels out.
     pub(super) fn total(parts: impl Iterator<Item = Growth>) -> u64 {
         let mut sum = Growth::default();
@@ -29,11 +25,7 @@ impl Growth {
             sum.since_mark += part.since_mark;
             sum.recent += part.recent;
         }
-        sum.amount()
-    }
-
-    pub(super) fn without_gains(self) -> Growth {
-        Growth { since_mark: self.since_mark.min(0), recent: self.recent.min(0) }
+        u64::try_from(sum.since_mark.max(sum.recent)).unwrap_or(0)
     }
 }
 
@@ -57,42 +49,35 @@ impl Change {
     }
 }
 
-/// One workload's part in a directory.
-#[derive(Default)]
-struct Account {
-    /// When it was last seen able to write; none once a walk has begun without it.
-    seen: Option<Instant>,
+pub(super) struct Directory {
+    pub(super) last: Reading,
+    /// Who could last write there. They stay after their exit if they have left something.
+    pub(super) writers: BTreeSet<Writer>,
+    pub(super) has_data: bool,
+    /// The lowest amount since the disk is watched.
+    least: u64,
     since_mark: i128,
     changes: Vec<Change>,
 }
 
-impl Account {
-    fn growth(&self, end: Instant) -> Growth {
-        let recent = self.changes.iter().map(|change| change.recent_part(end)).sum();
-        Growth { since_mark: self.since_mark, recent }
-    }
-}
-
-pub(super) struct Directory {
-    pub(super) last: Reading,
-    accounts: BTreeMap<Writer, Account>,
-}
-
 impl Directory {
     /// The first walk is the baseline.
-    pub(super) fn new(reading: Reading) -> Directory {
-        let account = || Account { seen: Some(reading.begun), ..Account::default() };
-        let accounts = reading.writers.iter().map(|writer| (writer.clone(), account())).collect();
-        Directory { last: reading, accounts }
+    pub(super) fn new(last: Reading) -> Directory {
+        let writers = last.writers.iter().cloned().collect();
+        Directory {
+            writers,
+            has_data: last.has_data,
+            least: last.amount,
+            since_mark: 0,
+            changes: Vec::new(),
+            last,
+        }
     }
 
-    pub(super) fn add_writer(&mut self, writer: &Writer, at: Instant) {
-        let account = self.accounts.entry(writer.clone()).or_default();
-        account.seen = account.seen.max(Some(at));
-    }
-
-    pub(super) fn has_writer(&self, writer: &Writer) -> bool {
-        self.accounts.get(writer).is_some_and(|account| account.seen.is_some())
+    pub(super) fn add_writers(&mut self, launch: &Reading) {
+        self.writers.extend(launch.writers.iter().cloned());
+        self.last.writers.clone_from(&launch.writers);
+        self.has_data |= launch.has_data;
     }
 
     pub(super) fn update(&mut self, reading: Reading, marked_since: Option<Instant>) {
@@ -100,44 +85,53 @@ impl Directory {
         if reading.begun < since {
             return;
         }
-        if reading.edition != self.last.edition {
-            *self = Directory::new(reading);
-            return;
-        }
 
-        for writer in &reading.writers {
-            self.add_writer(writer, reading.begun);
+        let amount = i128::from(reading.amount) - i128::from(self.last.amount);
+        self.changes.retain(|change| reading.begun.since(change.to) <= WINDOW);
+        if amount != 0 {
+            self.changes.push(Change { from: since, to: reading.begun, amount });
         }
+        if marked_since.is_some_and(|mark| since >= mark) {
+            self.since_mark += amount;
+        }
+        self.least = self.least.min(reading.amount);
 
-        let change = i128::from(reading.amount) - i128::from(self.last.amount);
-        self.accounts.retain(|_, account| {
-            // A cleanup also relieves former writers.
-            if change < 0 || (change > 0 && account.seen.is_some()) {
-                account.changes.push(Change { from: since, to: reading.begun, amount: change });
-                if marked_since.is_some_and(|mark| since >= mark) {
-                    account.since_mark += change;
-                }
-            }
-            account.changes.retain(|change| reading.begun.since(change.to) <= WINDOW);
-            account.seen.take_if(|seen| *seen < reading.begun);
-            account.seen.is_some() || account.growth(reading.begun).amount() > 0
-        });
+        if !reading.writers.is_empty() || reading.amount == self.least {
+            self.writers = reading.writers.iter().cloned().collect();
+        }
+        self.has_data |= reading.has_data;
         self.last = reading;
     }
 
     pub(super) fn clear_mark(&mut self) {
-        for account in self.accounts.values_mut() {
-            account.since_mark = 0;
-        }
+        self.since_mark = 0;
     }
 
-    pub(super) fn is_current(&self, now: Instant) -> bool {
-        now.since(self.last.ended) <= CURRENT_FOR + self.last.ended.since(self.last.begun)
+    pub(super) fn holders(&self) -> BTreeSet<&str> {
+        let names: BTreeSet<&str> = self.writers.iter().map(|writer| writer.name.as_str()).collect();
+        if names.is_empty() { BTreeSet::from([self.last.holder.as_str()]) } else { names }
     }
 
-    pub(super) fn growth(&self, now: Instant) -> impl Iterator<Item = (&Writer, Growth)> {
+    /// What has been added since the disk is watched.
+    pub(super) fn gain(&self) -> u64 {
+        self.last.amount - self.least
+    }
+
+    pub(super) fn growth(&self, now: Instant) -> Growth {
         // Nothing is known about the time that the last walk took.
         let end = self.last.begun + now.since(self.last.ended);
-        self.accounts.iter().map(move |(writer, account)| (writer, account.growth(end)))
+        let recent = self.changes.iter().map(|change| change.recent_part(end)).sum();
+        Growth { since_mark: self.since_mark, recent }
+    }
+
+    /// The growth without what an old walk has found, which may have been deleted since.
+    pub(super) fn proven_growth(&self, now: Instant) -> Growth {
+        let growth = self.growth(now);
+        let is_current = now.since(self.last.ended) <= CURRENT_FOR + self.last.ended.since(self.last.begun);
+        if is_current {
+            growth
+        } else {
+            Growth { since_mark: growth.since_mark.min(0), recent: growth.recent.min(0) }
+        }
     }
 }

@@ -1,11 +1,13 @@
-//! Decides when the workloads' directories are walked, and which workload is stopped for filling a disk.
+//! Decides when the workloads' directories are walked, who is named for filling a disk, and who is stopped.
 //!
-//! Below `--min_free_disk`, a workload is stopped if its growth exceeds both the free space and half the minimum. Growth
-//! counts since free space fell below twice the minimum, or over the last minute if that is more. The workload is then
-//! refused until twice the minimum is free.
+//! Below `--min_free_disk`, a workload without data is stopped if its growth exceeds both the free space and half the
+//! minimum. Growth counts since free space fell below twice the minimum, or over the last minute if that is more. The
+//! workload is then refused until twice the minimum is free. One with data is only named: a database that sorts looks
+//! like a leak, and must run to be cleaned.
 //!
-//! Growth is the difference between two walks of a directory, and goes to those who could write there in between. What
-//! can't be attributed is ignored.
+//! For example, the minimum is 10 GB, and 8 GB are free. Since 20 GB were free, a worker has written 9 GB into its
+//! container, and a web server 3 GB. The worker gets its stop signal, and is killed when its grace period ends or 6 GB are
+//! left. It may start again with 20 GB free. The web server keeps running, and so would the worker if it had a volume.
 
 mod growth;
 #[cfg(test)]
@@ -54,7 +56,8 @@ impl Writer {
 pub(crate) enum Purpose {
     /// Includes what ends with its containers: their writable layers and deleted files.
     Sandbox,
-    KeptRoot,
+    /// With the command that discards it.
+    KeptRoot(String),
     /// With its name, as `--volume` takes it.
     NamedVolume(String),
     PersistentVolume,
@@ -86,6 +89,15 @@ impl Level {
         (self.size / 5).max(self.mark())
     }
 
+    fn used(self) -> u64 {
+        self.size.saturating_sub(self.free)
+    }
+
+    /// The growth that a workload may have.
+    fn allowance(self) -> u64 {
+        self.free.max(self.minimum / 2)
+    }
+
     fn is_watched(self) -> bool {
         self.free < self.watch_line()
     }
@@ -108,33 +120,32 @@ pub(crate) struct Reading {
     /// Who holds it while it has no writer.
     pub(crate) holder: String,
     pub(crate) amount: u64,
-    /// Changes when the agent replaces or fills the directory, as in a restore. Always 0 for a sandbox.
-    pub(crate) edition: u64,
     /// Who could write there at `begun`.
     pub(crate) writers: Vec<Writer>,
+    /// Whether they have a writable volume or host path, on any disk.
+    pub(crate) has_data: bool,
     pub(crate) begun: Instant,
     pub(crate) ended: Instant,
+}
+
+/// By how much a workload has grown, and in which directory most.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Gain {
+    pub(crate) amount: u64,
+    pub(crate) directory: PathBuf,
+    pub(crate) purpose: Purpose,
 }
 
 /// Why a workload was stopped.
 #[derive(Clone, Debug)]
 pub(crate) struct Stop {
-    pub(crate) growth: u64,
-    /// The directory that has grown most.
-    pub(crate) directory: PathBuf,
-    pub(crate) purpose: Purpose,
+    pub(crate) gain: Gain,
     /// The free amount that ends the refusal.
     pub(crate) needed: u64,
-    /// The part of `growth` that is still there, and doesn't stop the workload a second time.
+    /// The part of the gain that is still there, and doesn't stop the workload a second time.
     settled: u64,
-}
-
-/// What a new container can write to, besides its sandbox.
-#[derive(Default)]
-pub(crate) struct Destinations {
-    pub(crate) directories: Vec<PathBuf>,
-    /// Whether it starts with a new kept root, for which its replica's old one is deleted.
-    pub(crate) has_new_root: bool,
+    /// The usage of the disk that ends the grace period early.
+    grace_limit: u64,
 }
 
 /// Who holds most, and who has grown most in the last minute, each with the amount.
@@ -142,8 +153,10 @@ pub(crate) struct Destinations {
 pub(crate) struct Ranking {
     pub(crate) largest: Option<(String, u64)>,
     pub(crate) fastest: Option<(String, u64)>,
-    /// The largest directory of each of the two; none for data outside.
-    pub(crate) places: BTreeMap<String, Option<(PathBuf, Purpose)>>,
+    /// Where the largest has most; none for data outside.
+    pub(crate) place: Option<(PathBuf, Purpose)>,
+    /// On a nearly full disk, the workloads that have added more than is left.
+    pub(crate) fillers: BTreeMap<Writer, Gain>,
 }
 
 /// A request to walk all directories.
@@ -184,6 +197,14 @@ impl Ledger {
         &self.stops
     }
 
+    /// The paths of projects that are in use, or in which a workload has left something.
+    pub(crate) fn project_paths(&self) -> impl Iterator<Item = PathBuf> {
+        let written = self.directories.iter().filter(|(_, directory)| !directory.writers.is_empty());
+        written
+            .filter(|(_, directory)| directory.last.purpose == Purpose::ProjectPath)
+            .map(|(path, _)| path.clone())
+    }
+
     /// Takes the result of a poll, and returns whether all directories should be walked. That last took `cost`.
     pub(crate) fn observe(&mut self, now: Instant, level: Level, cost: Duration) -> bool {
         if !level.is_watched() {
@@ -200,7 +221,7 @@ impl Ledger {
             self.directories.values_mut().for_each(Directory::clear_mark);
         }
 
-        let used = level.size.saturating_sub(level.free);
+        let used = level.used();
         if let Some(sweep) = &mut self.sweep {
             sweep.least_used = sweep.least_used.min(used);
             let lost = used - sweep.least_used;
@@ -217,12 +238,13 @@ impl Ledger {
         true
     }
 
-    /// Forgets the directories that a complete list lacks. A refusal ends with the volume or root that has caused it.
+    /// Forgets the directories that a complete list lacks. A refusal ends with the root that has caused it.
     pub(crate) fn retain(&mut self, listed_at: Instant, listed: &BTreeSet<&Path>) {
         self.directories
             .retain(|path, directory| listed.contains(path.as_path()) || directory.last.begun >= listed_at);
-        self.stops
-            .retain(|_, stop| stop.purpose == Purpose::Sandbox || listed.contains(stop.directory.as_path()));
+        self.stops.retain(|_, stop| {
+            stop.gain.purpose == Purpose::Sandbox || listed.contains(stop.gain.directory.as_path())
+        });
     }
 
     pub(crate) fn record(&mut self, path: &Path, reading: Reading) {
@@ -238,86 +260,60 @@ impl Ledger {
         }
     }
 
-    /// The stop that forbids a launch: the workload's own, or that for a volume to which it would write.
-    pub(crate) fn refusal(&self, writer: &Writer, destinations: &Destinations) -> Option<(&Writer, &Stop)> {
-        let is_discarded = |stop: &Stop| destinations.has_new_root && stop.purpose == Purpose::KeptRoot;
-        self.stops.get_key_value(writer).filter(|(_, stop)| !is_discarded(stop)).or_else(|| {
-            self.stops.iter().find(|(_, stop)| destinations.directories.contains(&stop.directory))
-        })
+    /// The stop that forbids the launch of a container without data. A new kept root replaces its replica's old one.
+    pub(crate) fn refusal(&self, writer: &Writer, has_new_root: bool) -> Option<&Stop> {
+        self.stops.get(writer).filter(|stop| !has_new_root || stop.gain.purpose == Purpose::Sandbox)
     }
 
-    /// Notes a launch, since no walk may find a crash-looping writer alive. A new `sandbox` starts empty.
-    pub(crate) fn on_launch(
-        &mut self,
-        now: Instant,
-        writer: &Writer,
-        sandbox: Option<&Path>,
-        destinations: &Destinations,
-    ) {
+    /// Whether a stopped workload must be killed now, because the disk has kept filling during its grace period.
+    pub(crate) fn is_out_of_grace(&self, writer: &Writer) -> bool {
+        self.stops.get(writer).is_some_and(|stop| self.level.used() > stop.grace_limit)
+    }
+
+    /// Notes a launch, since no walk may find a crash-looping writer alive. A `new_sandbox` starts `empty`.
+    pub(crate) fn on_launch(&mut self, empty: &Reading, new_sandbox: Option<&Path>, directories: &[PathBuf]) {
         // Without periodic walks these notes would pile up.
         if !self.level.is_tight() {
             return;
         }
 
-        for path in &destinations.directories {
+        for path in directories {
             if let Some(directory) = self.directories.get_mut(path) {
-                directory.add_writer(writer, now);
+                directory.add_writers(empty);
             }
         }
-        if let Some(sandbox) = sandbox {
-            let empty = Reading {
-                purpose: Purpose::Sandbox,
-                holder: writer.name.clone(),
-                amount: 0,
-                edition: 0,
-                writers: vec![writer.clone()],
-                begun: now,
-                ended: now,
-            };
-            self.record(sandbox, empty);
+        if let Some(sandbox) = new_sandbox {
+            self.record(sandbox, empty.clone());
         }
     }
 
-    /// Applies the rule, and returns the workloads to kill.
+    /// Applies the rule, and returns the workloads to stop.
     pub(crate) fn judge(&mut self, now: Instant, is_exempt: &dyn Fn(&Writer) -> bool) -> Vec<(Writer, Stop)> {
         self.stops.retain(|writer, _| !is_exempt(writer));
-        let Level { free, minimum, .. } = self.level;
-        if free >= minimum {
+        if self.level.free >= self.level.minimum {
             return Vec::new();
         }
 
-        let mut shares: BTreeMap<&Writer, Vec<(&PathBuf, &Directory, Growth)>> = BTreeMap::new();
-        for (path, directory) in &self.directories {
-            for (writer, growth) in directory.growth(now) {
-                shares.entry(writer).or_default().push((path, directory, growth));
-            }
-        }
-
         let mut stops = Vec::new();
-        for (writer, shares) in shares {
-            let growth = Growth::total(shares.iter().map(|(_, _, growth)| *growth));
+        for (writer, owned) in group_by_writer(&self.directories) {
+            if is_exempt(writer) || owned.iter().any(|(_, directory)| directory.has_data) {
+                self.stops.remove(writer);
+                continue;
+            }
+
+            let growth = Growth::total(owned.iter().map(|(_, directory)| directory.growth(now)));
             let settled = self.stops.get_mut(writer).map_or(0, |stop| {
                 stop.settled = stop.settled.min(growth);
                 stop.settled
             });
-            // What an old walk has found may have been deleted since.
-            let proven = Growth::total(shares.iter().map(|(_, directory, growth)| {
-                if directory.is_current(now) { *growth } else { growth.without_gains() }
-            }));
+            let proven = Growth::total(owned.iter().map(|(_, directory)| directory.proven_growth(now)));
 
-            if proven.saturating_sub(settled) > free.max(minimum / 2)
-                && shares.iter().any(|(_, directory, _)| directory.has_writer(writer))
-                && !is_exempt(writer)
-                && let Some(&(path, directory, _)) =
-                    shares.iter().max_by_key(|(_, _, growth)| growth.amount())
+            if proven.saturating_sub(settled) > self.level.allowance()
+                && owned.iter().any(|(_, directory)| directory.last.writers.contains(writer))
+                && let Some(gain) = locate_gain(growth, &owned)
             {
-                let stop = Stop {
-                    growth,
-                    directory: path.clone(),
-                    purpose: directory.last.purpose.clone(),
-                    needed: self.level.mark(),
-                    settled: growth,
-                };
+                let grace_limit = self.level.used() + self.level.allowance() / 4;
+                let stop = Stop { gain, needed: self.level.mark(), settled: growth, grace_limit };
                 self.stops.insert(writer.clone(), stop.clone());
                 stops.push((writer.clone(), stop));
             }
@@ -340,16 +336,9 @@ impl Ledger {
         let mut held = BTreeMap::from([(OUTSIDE, i128::from(outside))]);
         let mut grown = BTreeMap::from([(OUTSIDE, change.recent_part(sweep.at))]);
         for directory in self.directories.values() {
-            let mut holders = BTreeSet::new();
-            for (writer, growth) in directory.growth(now) {
-                holders.insert(writer.name.as_str());
-                *grown.entry(writer.name.as_str()).or_default() += growth.recent;
-            }
-            if holders.is_empty() {
-                holders.insert(directory.last.holder.as_str());
-            }
-            for holder in holders {
+            for holder in directory.holders() {
                 *held.entry(holder).or_default() += i128::from(directory.last.amount);
+                *grown.entry(holder).or_default() += directory.growth(now).recent;
             }
         }
 
@@ -357,21 +346,45 @@ impl Ledger {
         let noise = self.level.free.max(self.level.minimum) / 1000;
         let largest = find_most(held, 0);
         let fastest = find_most(grown, noise);
-        let places = largest
-            .iter()
-            .chain(&fastest)
-            .map(|(name, _)| (name.clone(), self.find_place(now, name)))
-            .collect();
-        self.ranking = Ranking { largest, fastest, places };
+        let place = largest.as_ref().and_then(|(name, _)| self.find_place(name));
+        self.ranking = Ranking { largest, fastest, place, fillers: self.find_fillers() };
     }
 
-    fn find_place(&self, now: Instant, holder: &str) -> Option<(PathBuf, Purpose)> {
-        let held = self.directories.iter().filter(|(_, directory)| {
-            directory.last.holder == holder || directory.growth(now).any(|(writer, _)| writer.name == holder)
-        });
+    /// Unlike the fastest grower, a filler stays named when the full disk has stalled it.
+    fn find_fillers(&self) -> BTreeMap<Writer, Gain> {
+        let mut fillers = BTreeMap::new();
+        for (writer, owned) in group_by_writer(&self.directories) {
+            let amount = owned.iter().map(|(_, directory)| directory.gain()).sum();
+            if self.level.is_nearly_full && amount > self.level.allowance() {
+                fillers.extend(locate_gain(amount, &owned).map(|gain| (writer.clone(), gain)));
+            }
+        }
+        fillers
+    }
+
+    fn find_place(&self, holder: &str) -> Option<(PathBuf, Purpose)> {
+        let held = self.directories.iter().filter(|(_, directory)| directory.holders().contains(holder));
         let (path, directory) = held.max_by_key(|(_, directory)| directory.last.amount)?;
         Some((path.clone(), directory.last.purpose.clone()))
     }
+}
+
+/// The directories of one workload.
+type Owned<'a> = Vec<(&'a PathBuf, &'a Directory)>;
+
+fn group_by_writer(directories: &BTreeMap<PathBuf, Directory>) -> BTreeMap<&Writer, Owned<'_>> {
+    let mut groups: BTreeMap<&Writer, Owned<'_>> = BTreeMap::new();
+    for (path, directory) in directories {
+        for writer in &directory.writers {
+            groups.entry(writer).or_default().push((path, directory));
+        }
+    }
+    groups
+}
+
+fn locate_gain(amount: u64, owned: &Owned<'_>) -> Option<Gain> {
+    let &(path, directory) = owned.iter().max_by_key(|(_, directory)| directory.gain())?;
+    Some(Gain { amount, directory: path.clone(), purpose: directory.last.purpose.clone() })
 }
 
 /// The name with the highest amount, if that exceeds `floor`.

@@ -106,6 +106,20 @@ fn without_ids(log: &str) -> String {
 }
 
 #[test]
+fn the_disk_guard_stops_each_task_of_a_group_with_its_grace_period() {
+    let mut world = running();
+    let executor = world.state.containers[&world.container_of("a")].parent.clone().unwrap();
+    world.take_log();
+
+    world.step(Event::DiskFilled { container: executor, why: "It fills the disk".to_owned() });
+
+    let log = world.take_log();
+    let mut lines: Vec<&str> = log.lines().collect();
+    lines.sort_unstable();
+    assert_eq!(lines, ["evict a 3s", "evict b 3s"]);
+}
+
+#[test]
 fn unhealthy_task_kills_its_group() {
     let mut world = running();
     let health = Some(Health::Unhealthy { failures: 1, why: "no answer".to_owned(), kills: true });

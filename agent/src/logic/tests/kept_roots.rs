@@ -103,7 +103,8 @@ fn a_root_that_is_recorded_again_stays_even_on_a_full_disk() {
 
 fn restarted(container_state: ContainerState) -> World {
     let container = ContainerId::new("c");
-    let root = KeptRoot { path: Path::of("/shop/db"), container: Some(container.clone()) };
+    let root =
+        KeptRoot { path: Path::of("/shop/db"), container: Some(container.clone()), aliases: String::new() };
     let mut world = World::recovered(Recovered {
         roots: [(ROOT.to_owned(), root)].into(),
         containers: [(container, container_state)].into(),

@@ -36,7 +36,7 @@ fn exceeding_the_disk_quota_kills_a_task_immediately() {
     over(&mut world);
     world.exited(KILLED);
     expect![[r#"
-        evict t
+        evict t 0ns
         write update t TASK_FAILED
         destroy t
         send t TASK_FAILED SOURCE_AGENT REASON_CONTAINER_LIMITATION_DISK 'Disk usage (20MB) exceeds quota (10MB)'
@@ -45,6 +45,26 @@ fn exceeding_the_disk_quota_kills_a_task_immediately() {
     let status = world.sent.last().unwrap().status.as_ref().unwrap();
     let limit = &status.limitation.as_ref().unwrap().resources[0];
     assert_eq!((limit.name.as_str(), limit.scalar.unwrap().value), ("disk", 10.0));
+}
+
+#[test]
+fn a_disk_writer_gets_its_grace_period_until_the_guard_shortens_it() {
+    let mut world = with_disk();
+    for _ in 0..2 {
+        world.step(Event::DiskFilled { container: world.container(), why: "It fills the disk".to_owned() });
+    }
+    assert_eq!(world.take_log(), "evict t 3s\n");
+
+    // Its scheduler may find it unhealthy meanwhile.
+    world.kill("t", None);
+    world.take_log();
+    over(&mut world);
+    over(&mut world);
+    assert_eq!(world.take_log(), "evict t 0ns\n");
+
+    world.exited(ContainerExit { status: ExitStatus::Code(0), ..KILLED });
+    let log = world.take_log();
+    assert!(log.contains("write update t TASK_FAILED"), "{log}");
 }
 
 #[test]

@@ -286,7 +286,7 @@ impl World {
             Effect::Launch(launch) => format!("launch {} grace {:?}", launch.run.task, launch.grace),
             Effect::Reattach { run, .. } => format!("reattach {}", run.task),
             Effect::Kill { container, grace } => format!("kill {} grace {grace:?}", self.name(container)),
-            Effect::Evict { container } => format!("evict {}", self.name(container)),
+            Effect::Evict { container, grace } => format!("evict {} {grace:?}", self.name(container)),
             Effect::Destroy { container } => format!("destroy {}", self.name(container)),
             Effect::Release { container } => format!("release {}", self.name(container)),
             Effect::DeleteSandbox { container } => format!("delete sandbox of {}", self.name(container)),

@@ -11,8 +11,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::api::compose_commands::recreate_command;
 use images::{Image, ImageStore};
 use model::problems::{Problem, ProblemKind, Subject};
+use model::services::{ALIASES_LABEL, label};
 use model::{ContainerId, error_chain};
 use runtime::{IdRange, Rootfs, Runtime};
 use rustix::fs::{Mode, OFlags};
@@ -43,7 +45,7 @@ pub(super) async fn vacate(
     runtime: &Arc<Runtime>,
     removals: &Removals,
 ) -> Result<(), LaunchFailure> {
-    let read = move || directory.container().map_err(|error| unusable(&directory, &error));
+    let read = move || directory.container().map_err(|error| unusable(&directory, "", "", &error));
     let Some(container) = blocking(read).await?? else { return Ok(()) };
 
     removals.wait_for_earlier(removals.next_number(), &container).await;
@@ -112,7 +114,9 @@ impl WantedRoot {
     ) -> Result<(), LaunchFailure> {
         let (Rootfs::Overlay { upper, .. } | Rootfs::Directory(upper)) = rootfs else { return Ok(()) };
 
-        self.open(upper, image).map_err(|error| unusable(&self.directory, &error))?;
+        let app = self.start.confinement.path.as_str();
+        let aliases = label(self.start.task.labels.as_ref(), ALIASES_LABEL).unwrap_or_default();
+        self.open(upper, image).map_err(|error| unusable(&self.directory, app, aliases, &error))?;
         *upper = self.directory.upper();
 
         // Docker: a stopped container keeps its image from being pruned.
@@ -157,9 +161,10 @@ impl WantedRoot {
     }
 }
 
-fn unusable(directory: &RootDir, error: &io::Error) -> LaunchFailure {
+fn unusable(directory: &RootDir, app: &str, aliases: &str, error: &io::Error) -> LaunchFailure {
     failed(format!(
-        "Can't use the kept root {}: {error}; `tepui compose up --force_recreate` starts with fresh files",
-        directory.path.display()
+        "Can't use the kept root {}: {error}; {} starts with fresh files",
+        directory.path.display(),
+        recreate_command(app, aliases)
     ))
 }

@@ -87,7 +87,7 @@ use removals::Removals;
 pub(crate) use sandbox::close_earlier_sandboxes;
 use start::Start;
 use steps::{Started, Step, Steps};
-pub(crate) use volumes::{host_mounts, is_mounted_read_only};
+pub(crate) use volumes::{is_mounted_read_only, mounts_data, project_paths};
 
 /// Pause between two updates of the protected memory, since many containers may start and exit at once.
 const PROTECTION_INTERVAL: Duration = Duration::from_secs(1);

@@ -30,6 +30,12 @@ const PULL_MARGIN: DiskReserve = DiskReserve { bytes: 2 << 20, files: 128 };
 /// What the start of a task needs, if its image is in the store.
 const ROOM_FOR_A_TASK: DiskReserve = DiskReserve { bytes: 512 << 10, files: 64 };
 
+/// The most blocks that ext4 keeps even from root. On a small disk they are about a fiftieth.
+const EXT4_OWN_BLOCKS: u64 = 4096;
+
+/// The type of btrfs in `statfs`.
+const BTRFS: i128 = 0x9123_683e;
+
 /// A directory of the agent, with the flag that sets it.
 type Directory = (&'static str, PathBuf);
 
@@ -113,8 +119,9 @@ impl SpaceCheck {
     /// volumes.
     fn report_usage(&self, has_failed_disk: bool, guard: Option<&DiskGuard>) {
         let disks: Vec<_> = self.directories.iter().map(|(_, path)| file_system(path).ok()).collect();
+        let is_root = rustix::process::geteuid().is_root();
         let can_start_tasks = !has_failed_disk
-            && disks.iter().all(|disk| disk.as_ref().is_some_and(|(_, space)| has_room(space)));
+            && disks.iter().all(|disk| disk.as_ref().is_some_and(|(_, space)| has_room(space, is_root)));
         let mut seen = Vec::new();
         let mut problems = Vec::new();
         for (index, disk) in disks.iter().enumerate() {
@@ -129,19 +136,22 @@ impl SpaceCheck {
             };
             let usage = Usage::new(space, Some(self.limit));
             let directory = &self.directories[index].1;
-            problems.extend(match guard {
-                Some(guard) => guard.problem(*device, usage, kind, directory),
-                None => usage.problem(kind, directory),
-            });
+            match guard {
+                Some(guard) => problems.extend(guard.problems(*device, usage, kind, directory)),
+                None => problems.extend(usage.problem(kind, directory)),
+            }
         }
         serving::problems::set("disk space of the agent", problems);
     }
 }
 
-/// Whether a task could start on this file system. A total of 0 inodes means that it has no inode limit.
-fn has_room(space: &StatVfs) -> bool {
+/// Whether a task could start on this file system. Root's reserved blocks count, so that a database can return to clean up.
+/// A total of 0 inodes means that there is no inode limit.
+fn has_room(space: &StatVfs, is_root: bool) -> bool {
+    let for_root = space.f_bfree.saturating_sub(EXT4_OWN_BLOCKS.min(space.f_blocks / 40));
+    let blocks = if is_root { space.f_bavail.max(for_root) } else { space.f_bavail };
     !space.f_flag.contains(StatVfsMountFlags::RDONLY)
-        && space.f_bavail.saturating_mul(space.f_frsize) >= ROOM_FOR_A_TASK.bytes
+        && blocks.saturating_mul(space.f_frsize) >= ROOM_FOR_A_TASK.bytes
         && (space.f_files == 0 || space.f_favail >= ROOM_FOR_A_TASK.files)
 }
 
@@ -184,15 +194,26 @@ pub(crate) fn pull_reserve(config: &Config) -> Option<DiskReserve> {
     })
 }
 
-/// The device and free space of the file system that contains a directory, which may not exist yet.
+/// The [`disk_id`] and free space of the file system that contains a directory, which may not exist yet.
 pub(super) fn file_system(path: &Path) -> io::Result<(u64, StatVfs)> {
     let is_missing = |error: &io::Error| error.kind() == io::ErrorKind::NotFound;
-    match std::fs::metadata(path) {
+    match disk_id(path) {
         Err(error) if is_missing(&error) && path.parent().is_some() => {
             file_system(path.parent().unwrap_or(Path::new("/")))
         }
-        metadata => Ok((metadata?.dev(), rustix::fs::statvfs(path)?)),
+        id => Ok((id?, rustix::fs::statvfs(path)?)),
     }
+}
+
+/// A number that is the same for all paths that share their free space. Usually that is their device.
+pub(super) fn disk_id(path: &Path) -> io::Result<u64> {
+    if i128::from(rustix::fs::statfs(path)?.f_type) != BTRFS {
+        return Ok(std::fs::metadata(path)?.dev());
+    }
+
+    // btrfs gives each subvolume its own device, and mixes the subvolume's number into the upper half of the `f_fsid`.
+    // No real device has the highest bit.
+    Ok((1 << 63) | (rustix::fs::statvfs(path)?.f_fsid & u64::from(u32::MAX)))
 }
 
 /// The bytes or the inodes of a file system.
@@ -256,6 +277,9 @@ pub(super) fn rounded(bytes: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Read as _;
+    use std::process::{Command, Stdio};
+
     use super::*;
 
     const MB: u64 = 1 << 20;
@@ -296,6 +320,38 @@ mod tests {
         assert_eq!(found(64 * MB, 60 * MB, (0, 0), false), None);
         let all = MinFreeDisk { percent: None, bytes: Some(u64::MAX) };
         assert!(shortage(all, &space(64 * MB, 64 * MB, files), false).is_some());
+    }
+
+    #[test]
+    fn tasks_start_in_the_blocks_that_are_reserved_for_root() {
+        let full = |reserved: u64| StatVfs { f_bfree: reserved / 4096, ..space(1000 * MB, 0, (0, 0)) };
+
+        assert!(has_room(&full(66 * MB), true));
+        assert!(!has_room(&full(66 * MB), false));
+        assert!(!has_room(&full(16 * MB), true));
+    }
+
+    #[test]
+    #[ignore = "needs root, loop devices, mkfs.btrfs"]
+    fn subvolumes_of_btrfs_are_one_disk() {
+        testkit::require_root();
+        let dir = tempfile::tempdir().unwrap();
+        let script = "for disk in a b; do truncate -s 120M $disk.img; mkfs.btrfs -q $disk.img >log; mkdir $disk; \
+            mount -o loop $disk.img $disk; done; btrfs -q subvolume create a/home; echo; exec cat";
+        let mut holder = Command::new("unshare")
+            .args(["--mount", "sh", "-ec", script])
+            .current_dir(dir.path())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        holder.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+
+        let ids = ["a", "a/home", "b"]
+            .map(|path| disk_id(format!("/proc/{}/cwd/{path}", holder.id()).as_ref()).unwrap());
+        holder.wait().unwrap();
+
+        assert!(ids[0] == ids[1] && ids[0] != ids[2], "{ids:x?}");
     }
 
     #[test]

@@ -56,7 +56,6 @@ impl Content {
 /// The result of a walk.
 #[derive(Default)]
 pub(super) struct Tally {
-    pub(super) device: u64,
     /// The bytes of all blocks.
     pub(super) allocated: u64,
     pub(super) content: Content,
@@ -99,7 +98,7 @@ fn walk_tree(
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let root = rustix::fs::open(directory, flags, Mode::empty()).map_err(open_error)?;
     let stat = rustix::fs::fstat(&root).map_err(MeasureError::Io)?;
-    let tally = Tally { device: stat.st_dev, ..Tally::default() };
+    let tally = Tally::default();
     let mut walk = Walk { tally, min_bytes, entries: max_entries, linked: BTreeSet::new(), open: Vec::new() };
     walk.count(&stat)?;
     walk.enter(root)?;

@@ -31,7 +31,9 @@ use crate::service::volume_dirs::VolumeDir;
 use measure::MeasureError;
 
 pub(crate) use free_space::{is_short_of_space, pull_reserve, spare_bytes, watch_free_space};
-pub(crate) use guard::{DISK_REMEDY, DiskGuard, bounded_team, measure_run, writable_persistent_volumes};
+pub(crate) use guard::{
+    DISK_REMEDY, DiskGuard, bounded_team, has_data, measure_run, writable_persistent_volumes,
+};
 pub(crate) use measure::{measure, measure_with_inodes};
 pub(crate) use missing_volumes::watch_persistent_volumes;
 pub(crate) use reclaim::Reclaimer;

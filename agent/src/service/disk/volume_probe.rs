@@ -19,7 +19,7 @@ use rustix::io::Errno;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::free_space::file_system;
+use super::free_space::{disk_id, file_system};
 use super::guard::DiskGuard;
 use super::usage::Usage;
 use crate::logic::WRITE_TIMEOUT;
@@ -103,13 +103,13 @@ fn report(refusal: &watch::Sender<Option<String>>, failures: &[(VolumeRef, Strin
 
 /// Lists the nearly full disks that have volumes, except for that of the work directory, which has its own check.
 fn report_usage(guard: &DiskGuard, paths: &Paths, directories: &Directories) {
-    let mut seen: Vec<u64> = fs::metadata(paths.work_dir()).iter().map(fs::Metadata::dev).collect();
+    let mut seen: Vec<u64> = disk_id(paths.work_dir()).into_iter().collect();
     let mut problems = Vec::new();
     for directory in directories.values() {
         let Ok((device, space)) = file_system(directory) else { continue };
         if !seen.contains(&device) {
             seen.push(device);
-            problems.extend(guard.problem(
+            problems.extend(guard.problems(
                 device,
                 Usage::new(&space, None),
                 ProblemKind::DiskNearlyFull,

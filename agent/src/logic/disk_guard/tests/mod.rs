@@ -27,21 +27,29 @@ fn level(free: u64) -> Level {
     Level { size: 1000, free, minimum: 50, is_nearly_full: free <= 80 }
 }
 
+fn root() -> Purpose {
+    Purpose::KeptRoot(String::new())
+}
+
+/// A kept root. The writer `db` also has a volume.
+fn reading(name: &str, amount: u64, now: Instant) -> Reading {
+    Reading {
+        purpose: root(),
+        holder: String::new(),
+        amount,
+        writers: vec![writer(name)],
+        has_data: name == "db",
+        begun: now,
+        ended: now,
+    }
+}
+
 /// Polls, records kept roots that are named `WRITER` or `WRITER/NAME`, and returns who is stopped.
 fn step(ledger: &mut Ledger, seconds: u64, free: u64, amounts: &[(&str, u64)]) -> Vec<String> {
     let now = at(seconds);
     ledger.observe(now, level(free), Duration::ZERO);
     for &(path, amount) in amounts {
-        let reading = Reading {
-            purpose: Purpose::KeptRoot,
-            holder: String::new(),
-            amount,
-            edition: 0,
-            writers: vec![writer(path.split('/').next().unwrap())],
-            begun: now,
-            ended: now,
-        };
-        ledger.record(Path::new(path), reading);
+        ledger.record(Path::new(path), reading(path.split('/').next().unwrap(), amount, now));
     }
 
     ledger.rank(now);
@@ -122,23 +130,63 @@ fn a_refusal_lasts_until_twice_the_minimum_is_free_or_the_root_is_discarded() {
         assert_eq!(step(&mut ledger, 1, 39, &[("a", 60)]), ["a"]);
         ledger
     };
-    let is_refused =
-        |ledger: &Ledger, name| ledger.refusal(&writer(name), &Destinations::default()).is_some();
+    let is_refused = |ledger: &Ledger, name| ledger.refusal(&writer(name), false).is_some();
 
     let mut ledger = stopped();
     assert!(step(&mut ledger, 2, 39, &[("a", 60)]).is_empty(), "a cleanup task is killed");
     step(&mut ledger, 900, 99, &[]);
     assert!(is_refused(&ledger, "a") && !is_refused(&ledger, "b"));
-    let shared = Destinations { directories: vec!["a".into()], has_new_root: false };
-    assert!(ledger.refusal(&writer("b"), &shared).is_some());
     step(&mut ledger, 901, 100, &[]);
     assert!(!is_refused(&ledger, "a"));
 
     let mut ledger = stopped();
-    let recreated = Destinations { directories: Vec::new(), has_new_root: true };
-    assert!(ledger.refusal(&writer("a"), &recreated).is_none());
+    assert!(ledger.refusal(&writer("a"), true).is_none());
     ledger.retain(at(2), &BTreeSet::new());
     assert!(!is_refused(&ledger, "a"));
+}
+
+#[test]
+fn a_workload_with_data_is_named_early_and_never_stopped() {
+    let mut ledger = Ledger::default();
+    let named =
+        |ledger: &Ledger| Vec::from_iter(ledger.ranking().fillers.keys().map(|writer| writer.name.clone()));
+    step(&mut ledger, 0, 190, &[("db", 0), ("web", 0)]);
+
+    step(&mut ledger, 1, 75, &[("db", 110), ("web", 5)]);
+    assert_eq!(named(&ledger), ["db"]);
+
+    for seconds in [2, 9000] {
+        assert!(step(&mut ledger, seconds, 0, &[("db", 185), ("web", 5)]).is_empty());
+        assert_eq!(named(&ledger), ["db"]);
+    }
+
+    step(&mut ledger, 9001, 75, &[("db", 0), ("web", 5)]);
+    assert!(named(&ledger).is_empty());
+}
+
+#[test]
+fn a_launch_with_data_ends_a_refusal() {
+    let mut ledger = Ledger::default();
+    step(&mut ledger, 0, 99, &[("a", 0)]);
+    assert_eq!(step(&mut ledger, 1, 39, &[("a", 60)]), ["a"]);
+
+    let launch = Reading { has_data: true, ..reading("a", 0, at(2)) };
+    ledger.on_launch(&launch, Some(Path::new("sandbox")), &[]);
+
+    assert!(step(&mut ledger, 3, 0, &[("a", 99)]).is_empty());
+    assert!(ledger.stops().is_empty());
+}
+
+#[test]
+fn a_grace_period_ends_when_another_quarter_of_the_free_space_is_gone() {
+    let mut ledger = Ledger::default();
+    step(&mut ledger, 0, 99, &[("a", 0)]);
+    assert_eq!(step(&mut ledger, 1, 40, &[("a", 59)]), ["a"]);
+
+    for (free, is_over) in [(40, false), (30, false), (29, true)] {
+        step(&mut ledger, 2, free, &[]);
+        assert_eq!(ledger.is_out_of_grace(&writer("a")), is_over, "{free} free");
+    }
 }
 
 #[test]
@@ -148,7 +196,7 @@ fn the_ranking_includes_data_outside() {
     step(&mut ledger, 1, 150, &[("db", 601), ("log", 39)]);
     assert_eq!(ledger.ranking().largest, Some(("db".to_owned(), 601)));
     assert_eq!(ledger.ranking().fastest, Some(("log".to_owned(), 39)));
-    assert_eq!(ledger.ranking().places["log"], Some(("log".into(), Purpose::KeptRoot)));
+    assert_eq!(ledger.ranking().place, Some(("db".into(), root())));
 
     step(&mut ledger, 2, 70, &[("db", 601), ("log", 39)]);
     assert_eq!(ledger.ranking().fastest, Some((OUTSIDE.to_owned(), 80)));

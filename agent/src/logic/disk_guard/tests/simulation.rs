@@ -1,5 +1,7 @@
-//! Fills one of a host's file systems at random, with walks that take time and may fail. A workload that fills it must
-//! be stopped before it is full, and no other ever. `SIM_SEEDS` sets the number of seeds, and `SIM_SEED` selects one.
+//! Fills one of a host's file systems at random, with walks that take time and may fail. A workload without data that
+//! fills it must be stopped before it is full, and no other ever.
+//!
+//! `SIM_SEEDS` sets the number of seeds, and `SIM_SEED` selects one.
 
 use model::random::SeededRng;
 
@@ -16,33 +18,35 @@ const TICKS: u64 = 1200;
 const DATABASE: usize = 0;
 const NEIGHBOUR: usize = 1;
 const FILLER: usize = 2;
+const DATABASE_ROOT: usize = 4;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Cause {
     Steady,
-    /// Writes half to its volume, and half to deleted files, which its kill frees.
+    /// Writes half to its root, and half to deleted files, which its kill frees.
     Spread,
-    /// Appends to its volume, and is never alive at a walk.
+    /// Appends to its root, and is never alive at a walk.
     CrashLoop,
     /// Leaves a sandbox behind at each attempt.
     Attempts,
     Exempt,
     /// Another program, or an image pull.
     Outside,
-    /// Restores and imports that replace the database's volume by a larger one.
-    Restore,
+    /// The database fills its volume.
+    Sort,
+    /// The database fills its container.
+    Dump,
     /// Volumes that arrive with their data, and are used at once.
     Move,
 }
 
 const GUILTY: [Cause; 4] = [Cause::Steady, Cause::Spread, Cause::CrashLoop, Cause::Attempts];
-const INNOCENT: [Cause; 4] = [Cause::Exempt, Cause::Outside, Cause::Restore, Cause::Move];
+const INNOCENT: [Cause; 5] = [Cause::Exempt, Cause::Outside, Cause::Sort, Cause::Dump, Cause::Move];
 
 #[derive(Clone)]
 struct Tree {
     purpose: Purpose,
     amounts: [u64; GAUGES],
-    edition: u64,
     writers: Vec<Writer>,
 }
 
@@ -73,7 +77,7 @@ fn path(index: usize) -> PathBuf {
 impl Host {
     fn new(seed: u64) -> Host {
         let mut random = SeededRng::new(seed);
-        let mut causes = [GUILTY, INNOCENT].concat();
+        let mut causes = [&GUILTY[..], &INNOCENT].concat();
         random.shuffle(&mut causes);
         let mut host = Host {
             cause: causes[0],
@@ -90,9 +94,10 @@ impl Host {
         let is_alive = !matches!(host.cause, Cause::CrashLoop | Cause::Attempts);
         let filler = is_alive.then_some("filler");
         host.add_tree(Purpose::PersistentVolume, 500_000, Some("db"));
-        host.add_tree(Purpose::KeptRoot, 60_000, Some("neighbour"));
-        host.add_tree(Purpose::NamedVolume("data".to_owned()), 60_000, filler);
+        host.add_tree(root(), 60_000, Some("neighbour"));
+        host.add_tree(root(), 60_000, filler);
         host.add_tree(Purpose::Sandbox, 0, filler);
+        host.add_tree(root(), 0, Some("db"));
         for gauge in 0..GAUGES {
             let least = if gauge == host.gauge { 70_000 } else { 150_000 };
             host.outside[gauge] = host.free(gauge) - least - host.random.below(180_000);
@@ -103,12 +108,7 @@ impl Host {
     fn add_tree(&mut self, purpose: Purpose, amount: u64, name: Option<&str>) {
         let mut amounts = [0; GAUGES];
         amounts[self.gauge] = amount;
-        self.trees.push(Tree {
-            purpose,
-            amounts,
-            edition: 0,
-            writers: name.into_iter().map(writer).collect(),
-        });
+        self.trees.push(Tree { purpose, amounts, writers: name.into_iter().map(writer).collect() });
     }
 
     fn free(&self, gauge: usize) -> u64 {
@@ -123,13 +123,12 @@ impl Host {
     /// Returns whether the filler is admitted.
     fn launch(&mut self, sandbox: Option<&Path>) -> bool {
         let filler = writer("filler");
-        let destinations = Destinations { directories: vec![path(FILLER)], has_new_root: false };
-        if self.ledgers.iter().any(|ledger| ledger.refusal(&filler, &destinations).is_some()) {
+        if self.ledgers.iter().any(|ledger| ledger.refusal(&filler, false).is_some()) {
             return false;
         }
 
         for ledger in &mut self.ledgers {
-            ledger.on_launch(self.now, &filler, sandbox, &destinations);
+            ledger.on_launch(&reading("filler", 0, self.now), sandbox, &[path(FILLER)]);
         }
         true
     }
@@ -150,10 +149,8 @@ impl Host {
                 self.add_tree(Purpose::Sandbox, batch, None);
             }
             Cause::Outside => self.outside[self.gauge] += batch,
-            Cause::Restore if batch > 0 => {
-                self.write(DATABASE, batch);
-                self.trees[DATABASE].edition += 1;
-            }
+            Cause::Sort => self.write(DATABASE, batch),
+            Cause::Dump => self.write(DATABASE_ROOT, batch),
             Cause::Move if batch > 0 => self.add_tree(Purpose::PersistentVolume, batch, Some("db")),
             _ => {}
         }
@@ -185,7 +182,7 @@ impl Host {
                     purpose: found.purpose.clone(),
                     holder: String::new(),
                     amount,
-                    edition: found.edition,
+                    has_data: found.writers.contains(&writer("db")),
                     writers: found.writers.clone(),
                     begun: *begun,
                     ended: self.now,

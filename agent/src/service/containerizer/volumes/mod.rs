@@ -32,7 +32,7 @@ use crate::service::nested_sandboxes;
 use crate::service::paths::{CONTAINERS, Paths, TASKS};
 pub(super) use named::{ImageFacts, WantedNamedVolumes, layers_of};
 use parse::WantedVolume;
-pub(crate) use parse::{host_mounts, is_mounted_read_only};
+pub(crate) use parse::{is_mounted_read_only, mounts_data, project_paths};
 pub(super) use persistent::Mounts;
 use persistent::PersistentVolumes;
 pub(super) use propagation::propagated;

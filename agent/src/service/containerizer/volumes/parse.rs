@@ -42,30 +42,30 @@ pub(crate) fn is_mounted_read_only(task: &v1::TaskInfo, volume: &VolumePath) -> 
     !mounts.is_empty() && mounts.iter().all(|mount| mount.mode() == Mode::Ro)
 }
 
-/// The paths of the host that a task mounts, as the disk guard sees them.
-#[derive(Default)]
-pub(crate) struct HostMounts {
-    /// The writable paths of its Compose project on the host, except those inside another one.
-    pub(crate) project_paths: Vec<PathBuf>,
-    /// The mount points of the paths that don't count for the task.
-    pub(crate) other_targets: Vec<PathBuf>,
+/// Whether a task mounts a named volume or a host path with write access.
+pub(crate) fn mounts_data(task: &v1::TaskInfo) -> bool {
+    messages(task).unwrap_or_default().iter().filter(|mount| mount.mode() != Mode::Ro).any(|mount| {
+        named_source(mount).is_some()
+            || read(mount).is_ok_and(|wanted| matches!(wanted.volume.source, VolumeSource::Host(_)))
+    })
 }
 
-pub(crate) fn host_mounts(task: &v1::TaskInfo) -> HostMounts {
-    let project_targets: Vec<PathBuf> = read_label(task.labels.as_ref(), PROJECT_PATHS_LABEL);
-    let mut mounts = HostMounts::default();
+/// The writable paths of a task's Compose project on the host, except those inside another one.
+pub(crate) fn project_paths(task: &v1::TaskInfo) -> Vec<PathBuf> {
+    let targets: Vec<PathBuf> = read_label(task.labels.as_ref(), PROJECT_PATHS_LABEL);
+    let mut paths = Vec::new();
     for WantedVolume { volume, .. } in volumes(task).unwrap_or_default() {
-        let VolumeSource::Host(path) = volume.source else { continue };
-        if !volume.read_only && project_targets.contains(&volume.target) {
-            mounts.project_paths.push(path);
-        } else {
-            mounts.other_targets.push(volume.target);
+        if let VolumeSource::Host(path) = volume.source
+            && !volume.read_only
+            && targets.contains(&volume.target)
+        {
+            paths.push(path);
         }
     }
 
-    mounts.project_paths.sort();
-    mounts.project_paths.dedup_by(|inner, outer| inner.starts_with(outer));
-    mounts
+    paths.sort();
+    paths.dedup_by(|inner, outer| inner.starts_with(outer));
+    paths
 }
 
 /// All volumes but images and the [named](super::named) ones.
@@ -209,9 +209,24 @@ mod tests {
         task.container.get_or_insert_default().volumes.extend(mounts);
         task.labels.get_or_insert_default().labels.push(label);
 
-        let found = host_mounts(&task);
-        assert_eq!(found.project_paths, [PathBuf::from("/p/x")]);
-        assert_eq!(found.other_targets, ["/c", "/d"].map(PathBuf::from));
+        assert_eq!(project_paths(&task), [PathBuf::from("/p/x")]);
+    }
+
+    #[test]
+    fn only_a_writable_mount_outside_the_sandbox_is_data() {
+        for (path, mode, is_data) in
+            [("/srv", Mode::Rw, true), ("/srv", Mode::Ro, false), ("tmp", Mode::Rw, false)]
+        {
+            let mut task = v1::TaskInfo::default();
+            task.container.get_or_insert_default().volumes.push(v1::Volume {
+                container_path: "/data".to_owned(),
+                host_path: Some(path.to_owned()),
+                mode: mode.into(),
+                ..v1::Volume::default()
+            });
+
+            assert_eq!(mounts_data(&task), is_data, "{path} {mode:?}");
+        }
     }
 
     #[test]

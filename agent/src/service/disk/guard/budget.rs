@@ -1,4 +1,7 @@
 //! Decides whether a team uses too much of an agent's disk, and what is stopped for it. Does no I/O.
+//!
+//! The kept files of a stopped service stay until a person discards them. So that the team's other workloads aren't
+//! stopped next, these may then grow by half the quota, after a second such stop by a quarter, and so on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -21,6 +24,7 @@ pub(super) struct Item {
     pub(super) writers: Vec<ContainerId>,
     /// Whether it is the sandbox of a finished task, which garbage collection may delete early.
     pub(super) is_garbage: bool,
+    pub(super) is_kept_root: bool,
 }
 
 /// A file system, in bytes.
@@ -52,6 +56,8 @@ impl Limit {
 pub(super) struct Verdict {
     /// Bytes without garbage.
     pub(super) used: u64,
+    /// The part of `used` that stops no other workload, on any agent.
+    pub(super) excused: u64,
     /// Bytes that the team may still write; none without a limit.
     pub(super) room: Option<u64>,
     /// The limit that `used` exceeds.
@@ -71,6 +77,9 @@ pub(super) struct Budget {
     baseline: Option<u64>,
     /// The items that have grown beyond the limit since the team was last within it.
     offenders: BTreeSet<PathBuf>,
+    /// How far the team may exceed its limit for the kept roots among them.
+    excused: u64,
+    has_quota: bool,
 }
 
 impl Budget {
@@ -92,6 +101,13 @@ impl Budget {
         let mut verdict = Verdict { used, exceeded, ..Verdict::default() };
 
         let offender = if total > allowed { self.find_offender(items) } else { None };
+        // A restart of the agent forgets the offenders. A root with over half the quota must have been one.
+        if !std::mem::replace(&mut self.has_quota, quota.is_some())
+            && let Some(exceeded @ Limit::Quota { limit, .. }) = exceeded
+            && let Some(root) = items.iter().find(|item| item.is_kept_root && item.bytes > limit / 2)
+        {
+            self.add_offender(root, used, exceeded, space);
+        }
         // The marks stay while the team is over its limit without an offender, so that slow growth adds up.
         if total <= allowed || offender.is_some() || self.marks.is_none() {
             self.marks = Some(items.iter().map(|item| (item.directory.clone(), item.bytes)).collect());
@@ -107,14 +123,17 @@ impl Budget {
                 total -= item.bytes;
                 verdict.collect.push(item.directory.clone());
             }
-            if exceeded.is_some() {
+            if let Some(exceeded) = exceeded
+                && (used - self.excused_of(items) > allowed || self.offenders.contains(&offender.directory))
+            {
                 verdict.stop.clone_from(&offender.writers);
-                self.offenders.insert(offender.directory.clone());
+                self.add_offender(offender, used, exceeded, space);
             }
         }
 
         if exceeded.is_some() {
             verdict.quiet = self.separate_quiet_items(items);
+            verdict.excused = self.excused_of(items);
         } else {
             self.offenders.clear();
         }
@@ -122,6 +141,23 @@ impl Budget {
             verdict.room = Some(allowed.saturating_sub(total));
         }
         verdict
+    }
+
+    fn add_offender(&mut self, item: &Item, used: u64, exceeded: Limit, space: Option<Space>) {
+        self.offenders.insert(item.directory.clone());
+        if item.is_kept_root {
+            let base = match exceeded {
+                Limit::Quota { limit, .. } => limit,
+                Limit::Share(_) => space.map_or(0, |space| space.spare),
+            };
+            self.excused = used - exceeded.on_this_agent() + (base >> self.offenders.len().min(63));
+        }
+    }
+
+    /// No more is excused than the offending roots still hold.
+    fn excused_of(&self, items: &[Item]) -> u64 {
+        let roots = items.iter().filter(|item| item.is_kept_root && self.offenders.contains(&item.directory));
+        self.excused.min(roots.map(|item| item.bytes).sum())
     }
 
     /// Forgets the offenders that are gone or garbage, and returns the other items. With too many offenders none is quiet.
@@ -167,13 +203,14 @@ mod tests {
 
     const MB: u64 = 1 << 20;
 
-    /// Items by name and size in MB. Names that start with `old` are garbage.
+    /// Items by name and size in MB. Names that start with `old` are garbage, and those with `root` kept roots.
     fn items(sizes: &[(&str, u64)]) -> Vec<Item> {
         let item = |&(name, size): &(&str, u64)| Item {
             directory: name.into(),
             bytes: size * MB,
             writers: vec![ContainerId::new(name)],
             is_garbage: name.starts_with("old"),
+            is_kept_root: name.starts_with("root"),
         };
         sizes.iter().map(item).collect()
     }
@@ -190,6 +227,50 @@ mod tests {
         let verdict = judge(&[("db", 62), ("noisy", 45)]);
         assert!(verdict.exceeded.is_some() && verdict.stop.is_empty(), "{verdict:?}");
         assert_eq!(verdict.quiet, BTreeSet::from(["db".into()]));
+    }
+
+    const QUOTA: TeamDiskQuota = TeamDiskQuota { limit: Some(100 * MB), used_elsewhere: 0 };
+
+    #[test]
+    fn kept_files_stop_only_their_service_and_the_team_stays_bounded() {
+        let mut budget = Budget::default();
+        let mut judge = |db, first, second| {
+            budget.judge(&items(&[("db", db), ("root 1", first), ("root 2", second)]), QUOTA, None)
+        };
+        judge(10, 0, 0);
+
+        assert_eq!(judge(10, 120, 0).stop, [ContainerId::new("root 1")]);
+        let verdict = judge(30, 120, 0);
+        assert!(verdict.stop.is_empty() && verdict.exceeded.is_some(), "{verdict:?}");
+        assert!(
+            verdict.quiet.contains(&PathBuf::from("db")) && !verdict.quiet.contains(&PathBuf::from("root 1"))
+        );
+        assert_eq!(verdict.used - verdict.excused, 70 * MB, "what other agents count");
+
+        assert_eq!(judge(30, 120, 32).stop, [ContainerId::new("root 2")]);
+        assert_eq!(judge(55, 120, 32).stop, []);
+        assert_eq!(judge(58, 120, 32).stop, [ContainerId::new("db")]);
+    }
+
+    #[test]
+    fn a_full_volume_excuses_nothing() {
+        let mut budget = Budget::default();
+        let mut judge = |db, uploads| budget.judge(&items(&[("db", db), ("uploads", uploads)]), QUOTA, None);
+        judge(10, 0);
+
+        assert_eq!(judge(10, 95).stop, [ContainerId::new("uploads")]);
+        assert_eq!(judge(12, 95).stop, [ContainerId::new("db")]);
+    }
+
+    #[test]
+    fn kept_files_stay_excused_after_a_restart_of_the_agent() {
+        let mut budget = Budget::default();
+        budget.judge(&items(&[("db", 10), ("root", 95)]), TeamDiskQuota::default(), None);
+        let mut judge = |db, root| budget.judge(&items(&[("db", db), ("root", root)]), QUOTA, None);
+        judge(10, 95);
+
+        assert_eq!(judge(20, 95).stop, []);
+        assert_eq!(judge(20, 97).stop, [ContainerId::new("root")]);
     }
 
     #[test]

@@ -1,11 +1,12 @@
 //! Finds the deleted files that processes keep open or mapped. They take disk space, but no directory lists them.
 
 use std::collections::BTreeMap;
-use std::ffi::OsStr;
 use std::fs::{self, Metadata};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+
+use super::super::free_space::disk_id;
 
 /// The types of tmpfs and hugetlbfs. Their files, which include shared memory, count as memory.
 const IN_MEMORY: [i128; 2] = [0x0102_1994, 0x9584_58f6];
@@ -14,8 +15,6 @@ const OVERLAYFS: i128 = 0x794c_7630;
 pub(super) struct DeletedFile {
     /// Its device and inode, as `stat` reports them.
     id: (u64, u64),
-    /// Where it was, as its process sees it.
-    pub(super) path: PathBuf,
     /// None in a container's overlay, which hides the device of its writable layer.
     pub(super) device: Option<u64>,
     pub(super) allocated: u64,
@@ -41,8 +40,7 @@ pub(super) fn find_deleted(processes: impl IntoIterator<Item = i32>, sandbox: &P
 
 /// The target of a link in /proc, if it is a deleted file on disk that the task may have written.
 fn deleted_file(link: &Path, sandbox: &Metadata) -> Option<DeletedFile> {
-    let target = fs::read_link(link).ok()?;
-    let path = OsStr::from_bytes(target.as_os_str().as_bytes().strip_suffix(b" (deleted)")?);
+    fs::read_link(link).ok()?.as_os_str().as_bytes().strip_suffix(b" (deleted)")?;
 
     let file = fs::metadata(link).ok().filter(|file| file.is_file() && file.nlink() == 0)?;
     let fs_type = i128::from(rustix::fs::statfs(link).ok()?.f_type);
@@ -54,8 +52,7 @@ fn deleted_file(link: &Path, sandbox: &Metadata) -> Option<DeletedFile> {
 
     (is_on_disk && (is_writable || is_new)).then(|| DeletedFile {
         id: (file.dev(), file.ino()),
-        path: path.into(),
-        device: (fs_type != OVERLAYFS).then(|| file.dev()),
+        device: if fs_type == OVERLAYFS { None } else { disk_id(link).ok() },
         allocated: file.blocks().saturating_mul(512),
         length: file.len(),
         is_writable,

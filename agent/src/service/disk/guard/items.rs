@@ -6,18 +6,19 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::{Instant, SystemTime};
 
+use ::api::compose_commands::recreate_command;
 use model::named_volumes::VolumePath;
-use model::{ContainerId, Resources};
+use model::{ContainerId, Resource, Resources};
 use runtime::Runtime;
 use security::access::{AccessRecord, Path};
+use wire::v1;
 use wire::v1::volume::Mode;
 
 use super::bounded_team;
-use super::project_paths::ProjectPaths;
 use super::walk::{Size, Walker};
 use crate::logic::disk_guard::{Purpose, Writer};
-use crate::logic::{RunId, View};
-use crate::service::containerizer::{host_mounts, is_mounted_read_only};
+use crate::logic::{KeptRoot, RunId, View};
+use crate::service::containerizer::{is_mounted_read_only, mounts_data, project_paths};
 use crate::service::named_volumes::NamedVolumes;
 use crate::service::paths::Paths;
 use crate::service::root_dirs::RootDir;
@@ -35,9 +36,8 @@ pub(super) struct Item {
     /// The monitored teams that it counts for.
     pub(super) teams: BTreeSet<Path>,
     pub(super) writers: Vec<LiveRun>,
-    /// For a sandbox in use, its containers, and where they have mounted host paths that don't count.
+    /// For a sandbox in use, its containers.
     pub(super) containers: Vec<ContainerId>,
-    pub(super) host_mounts: Vec<PathBuf>,
     pub(super) finished: Option<Arc<Finished>>,
 }
 
@@ -45,6 +45,7 @@ pub(super) struct Item {
 pub(super) struct LiveRun {
     pub(super) container: ContainerId,
     pub(super) writer: Writer,
+    pub(super) has_data: bool,
     /// The team whose limit applies to it.
     pub(super) team: Option<Path>,
 }
@@ -66,7 +67,6 @@ impl Item {
             teams: BTreeSet::new(),
             writers: Vec::new(),
             containers: Vec::new(),
-            host_mounts: Vec::new(),
             finished: None,
         }
     }
@@ -74,6 +74,11 @@ impl Item {
     fn named_volume(store: &NamedVolumes, volume: &VolumePath) -> Item {
         let purpose = Purpose::NamedVolume(volume.relative().to_owned());
         Item::new(store.directory(volume), purpose, format!("the volume {volume}"))
+    }
+
+    fn kept_root(paths: &Paths, id: &str, root: &KeptRoot) -> Item {
+        let purpose = Purpose::KeptRoot(recreate_command(root.path.as_str(), &root.aliases));
+        Item::new(RootDir::new(paths, id).upper(), purpose, root.path.to_string())
     }
 
     fn project_path(path: PathBuf) -> Item {
@@ -92,6 +97,8 @@ pub(super) struct Scope {
     pub(super) teams: BTreeSet<Path>,
     /// Whether also the workloads outside these teams.
     pub(super) is_complete: bool,
+    /// Those that no running container may mount any more. Unlike volumes, they are in no list of the agent.
+    pub(super) project_paths: Vec<PathBuf>,
 }
 
 pub(super) struct Listing {
@@ -122,7 +129,6 @@ impl Runs {
         view: &View,
         paths: &Paths,
         grants: &AccessRecord,
-        project_paths: &ProjectPaths,
     ) -> Listing {
         if scope.is_complete {
             for (path, run) in all_runs(view) {
@@ -134,7 +140,6 @@ impl Runs {
         let mut items = list_stored(named_volumes.as_deref().unwrap_or_default(), &scope.teams, view, paths);
         let mounts = Mounts::new(view, paths);
         let now = Instant::now();
-        let mut in_use = Vec::new();
 
         self.0.retain(|run, KnownRun { writer, finished }| {
             let team = bounded_team(&writer.path, grants.restrictions_at(&writer.path))
@@ -145,13 +150,13 @@ impl Runs {
 
             if view.is_live(&run.container) {
                 *finished = None;
-                let live = LiveRun { container: run.container.clone(), writer: writer.clone(), team };
+                let has_data = mounts.has_data(run);
+                let live =
+                    LiveRun { container: run.container.clone(), writer: writer.clone(), has_data, team };
                 for item in mounts.writable_items(run, &writer.name) {
                     let item = items.entry(item.directory.clone()).or_insert(item);
                     // A team's limit covers only the agent's own directories.
-                    if item.purpose == Purpose::ProjectPath {
-                        in_use.push(item.directory.clone());
-                    } else {
+                    if item.purpose != Purpose::ProjectPath {
                         item.teams.extend(live.team.clone());
                     }
                     item.writers.push(live.clone());
@@ -172,9 +177,8 @@ impl Runs {
             true
         });
 
-        project_paths.note(&in_use);
-        for path in project_paths.list() {
-            items.entry(path.clone()).or_insert_with(|| Item::project_path(path));
+        for path in &scope.project_paths {
+            items.entry(path.clone()).or_insert_with(|| Item::project_path(path.clone()));
         }
 
         Listing {
@@ -213,7 +217,7 @@ fn list_stored(
         }
     }
     for (id, root) in view.kept_roots() {
-        add(&root.path, Item::new(RootDir::new(paths, id).upper(), Purpose::KeptRoot, root.path.to_string()));
+        add(&root.path, Item::kept_root(paths, id, root));
     }
     for team in teams {
         for directory in staging::of_team(paths, team) {
@@ -230,14 +234,24 @@ fn list_stored(
 struct Mounts<'a> {
     view: &'a View,
     paths: &'a Paths,
-    /// The ids of the kept roots, by container.
-    roots: BTreeMap<&'a ContainerId, &'a String>,
+    /// The kept roots with their ids, by container.
+    roots: BTreeMap<&'a ContainerId, (&'a String, &'a KeptRoot)>,
 }
 
 impl<'a> Mounts<'a> {
     fn new(view: &'a View, paths: &'a Paths) -> Mounts<'a> {
-        let roots = view.kept_roots().filter_map(|(id, root)| Some((root.container.as_ref()?, id))).collect();
+        let roots =
+            view.kept_roots().filter_map(|(id, root)| Some((root.container.as_ref()?, (id, root)))).collect();
         Mounts { view, paths, roots }
+    }
+
+    fn has_data(&self, run: &RunId) -> bool {
+        let containers = self.view.within(&run.container);
+        let executor = containers.first().and_then(|container| self.view.executor_of(container));
+        let resources = executor.map_or_else(Resources::none, |executor| self.view.resources_of(executor));
+        containers
+            .iter()
+            .any(|container| has_data(&self.view.description_of(container).unwrap_or_default(), &resources))
     }
 
     /// What a run can write to, each once.
@@ -246,14 +260,12 @@ impl<'a> Mounts<'a> {
         let store = NamedVolumes::new(paths);
         let mut sandbox = Item::new(paths.sandbox(run), Purpose::Sandbox, holder.to_owned());
         let mut volumes = BTreeSet::new();
-        let mut project_paths = BTreeSet::new();
+        let mut in_place = BTreeSet::new();
         for container in view.within(&run.container) {
             let mut claimed = store.claimed_by(&container.id);
             if let Some(task) = view.description_of(container) {
                 claimed.retain(|volume| !is_mounted_read_only(&task, volume));
-                let mounts = host_mounts(&task);
-                sandbox.host_mounts.extend(mounts.other_targets);
-                project_paths.extend(mounts.project_paths);
+                in_place.extend(project_paths(&task));
             }
             volumes.extend(claimed);
             sandbox.containers.push(container.id.clone());
@@ -261,9 +273,9 @@ impl<'a> Mounts<'a> {
 
         let mut items = vec![sandbox];
         items.extend(volumes.iter().map(|volume| Item::named_volume(&store, volume)));
-        items.extend(project_paths.into_iter().map(Item::project_path));
-        if let Some(id) = self.roots.get(&run.container) {
-            items.push(Item::new(RootDir::new(paths, id).upper(), Purpose::KeptRoot, holder.to_owned()));
+        items.extend(in_place.into_iter().map(Item::project_path));
+        if let Some((id, root)) = self.roots.get(&run.container) {
+            items.push(Item::kept_root(paths, id, root));
         }
         if let Some(executor) = view.containers.get(&run.container).and_then(|row| view.executor_of(row)) {
             let directories = writable_persistent_volumes(&view.resources_of(executor), paths);
@@ -273,12 +285,19 @@ impl<'a> Mounts<'a> {
     }
 }
 
+/// Whether a container can write to a volume or a host path. The guard never stops or refuses its workload.
+pub(crate) fn has_data(task: &v1::TaskInfo, resources: &Resources) -> bool {
+    mounts_data(task) || resources.volumes().any(is_writable)
+}
+
+fn is_writable(volume: &Resource) -> bool {
+    let mount = volume.kind.disk.as_ref().and_then(|disk| disk.volume.as_ref());
+    mount.is_none_or(|mount| mount.mode() != Mode::Ro)
+}
+
 /// Leaves out MOUNT disks, each of which belongs to its volume alone.
 pub(crate) fn writable_persistent_volumes(resources: &Resources, paths: &Paths) -> BTreeSet<PathBuf> {
-    let writable = resources.volumes().filter(|volume| {
-        let mount = volume.kind.disk.as_ref().and_then(|disk| disk.volume.as_ref());
-        !volume.is_on_mount_disk() && mount.is_none_or(|mount| mount.mode() != Mode::Ro)
-    });
+    let writable = resources.volumes().filter(|volume| !volume.is_on_mount_disk() && is_writable(volume));
     writable.filter_map(|volume| Some(VolumeDir::of(paths, volume).ok()?.path)).collect()
 }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use model::problems::{Problem, ProblemKind, Subject};
 
 use super::Disk;
-use crate::logic::disk_guard::{Purpose, Stop, Writer};
+use crate::logic::disk_guard::{Gain, Purpose, Stop, Writer};
 
 impl Disk {
     /// Adds who fills the disk to its problem, and where their data is.
@@ -19,67 +19,59 @@ impl Disk {
                 format!("{}, and {grower} grows fastest ({growth} in the last minute)", problem.cause);
         }
 
-        let hints = ranking.places.iter().map(|(name, place)| match place {
-            Some((_, Purpose::Storage)) => {
-                "`tepui volume purge VOLUME` erases a volume in the trash".to_owned()
-            }
-            Some((directory, purpose)) => {
-                format!("{name} has most in {}", describe_place(directory, purpose))
-            }
-            None => "`du -x` on that host finds other data, which includes images".to_owned(),
-        });
-        problem.remedy =
-            format!("stop what grows, free space or enlarge it: {}", Vec::from_iter(hints).join("; "));
+        let hint = match &ranking.place {
+            Some((_, Purpose::Storage)) => "`tepui volume purge VOLUME` erases a volume in the trash",
+            Some((path, purpose)) => &format!("{holder} has most in {}", describe_place(path, purpose)),
+            None => "`du -x` on that host finds other data, which includes images",
+        };
+        problem.remedy = format!("stop what grows, free space or enlarge it: {hint}");
+    }
+
+    /// The problems of the workloads that fill the disk and aren't stopped. Each is notified, and its team sees it.
+    pub(super) fn filler_problems(&self) -> impl Iterator<Item = Problem> {
+        let fillers = self.ledger.ranking().fillers.iter();
+        fillers.filter(|(writer, _)| !self.ledger.stops().contains_key(writer)).map(|(writer, gain)| {
+            let cause = format!("its data is {}, which is more than is left", self.describe_gain(gain));
+            let remedy = format!("enlarge the disk, or {}", describe_cleanup(gain));
+            let subject = Subject::new("workload", &writer.name);
+            Problem::warning(ProblemKind::DiskNearlyFull, subject, cause, remedy).owned_by(&writer.path)
+        })
     }
 
     /// The problem of a workload while it is refused.
     pub(super) fn stop_problem(&self, writer: &Writer, stop: &Stop) -> Problem {
         let subject = Subject::new("workload", &writer.name);
-        Problem::critical(
-            ProblemKind::DiskWriterStopped,
-            subject,
-            self.cause(stop),
-            self.remedy(writer, stop),
-        )
-        .owned_by(&writer.path)
+        Problem::critical(ProblemKind::DiskWriterStopped, subject, self.cause(stop), self.remedy(stop))
+            .owned_by(&writer.path)
     }
 
-    /// The problem of a workload whose kill has freed the space.
+    /// The problem of a workload whose stop has freed the space.
     pub(super) fn notice(&self, writer: &Writer, stop: &Stop) -> Problem {
         let subject = Subject::new("workload", &writer.name);
-        let remedy = format!("it may run again, but {}", describe_cleanup(writer, stop));
+        let remedy = format!("it may run again, but {}", describe_cleanup(&stop.gain));
         Problem::warning(ProblemKind::DiskWriterStopped, subject, self.cause(stop), remedy)
             .owned_by(&writer.path)
     }
 
     /// Quotes the problem's cause, by which status recognises the schedulers' reports of it.
-    pub(super) fn stop_message(&self, writer: &Writer, stop: &Stop) -> String {
-        format!("The workload can't run: {}; {}", self.cause(stop), self.remedy(writer, stop))
-    }
-
-    pub(super) fn volume_message(&self, writer: &Writer, stop: &Stop) -> String {
-        let disk = self.directory.display();
-        format!("A volume of the task has filled the disk with {disk}; {}", self.remedy(writer, stop))
+    pub(super) fn stop_message(&self, stop: &Stop) -> String {
+        format!("The workload can't run: {}; {}", self.cause(stop), self.remedy(stop))
     }
 
     fn cause(&self, stop: &Stop) -> String {
-        let disk = self.directory.display();
-        let growth = self.unit.format(stop.growth);
-        if let Purpose::NamedVolume(name) = &stop.purpose {
-            format!(
-                "it was stopped with all that can write to the volume /{name}, which fills the disk with {disk}: its \
-                 data grew by {growth}"
-            )
-        } else {
-            format!("it was stopped for filling the disk with {disk}: it grew by {growth}")
-        }
+        format!("it was stopped for {}", self.describe_gain(&stop.gain))
     }
 
-    fn remedy(&self, writer: &Writer, stop: &Stop) -> String {
+    fn describe_gain(&self, gain: &Gain) -> String {
+        let amount = self.unit.format(gain.amount);
+        format!("filling the disk with {}: it grew by {amount}", self.directory.display())
+    }
+
+    fn remedy(&self, stop: &Stop) -> String {
         format!(
             "it is refused until {} are free: {}; if that isn't enough, delete other data or enlarge the disk",
             self.unit.format(stop.needed),
-            describe_cleanup(writer, stop)
+            describe_cleanup(&stop.gain)
         )
     }
 }
@@ -88,26 +80,17 @@ fn describe_place(directory: &Path, purpose: &Purpose) -> String {
     let directory = directory.display();
     match purpose {
         Purpose::NamedVolume(name) => format!("the volume /{name} ({directory}/data)"),
-        Purpose::KeptRoot => format!("its container's files ({directory})"),
+        Purpose::KeptRoot(_) => format!("its container's files ({directory})"),
         Purpose::Sandbox => "a container's files, sandbox and logs".to_owned(),
         Purpose::PersistentVolume | Purpose::ProjectPath | Purpose::Storage => directory.to_string(),
     }
 }
 
-fn describe_cleanup(writer: &Writer, stop: &Stop) -> String {
-    let directory = stop.directory.display();
-    match &stop.purpose {
-        Purpose::NamedVolume(name) => format!(
-            "delete files in {directory}/data on that host, or with the workload's image and `tepui run --user=root \
-             --ulimit=fsize=0 -v {name}:/data IMAGE rm /data/FILE` (`du -a /data` in place of `rm` lists them)"
-        ),
-        Purpose::KeptRoot => format!(
-            "delete files in {directory} on that host, or discard them with `tepui compose up -d --force_recreate {}`",
-            writer.name.rsplit('/').next().unwrap_or_default()
-        ),
-        Purpose::PersistentVolume | Purpose::ProjectPath | Purpose::Storage => {
-            format!("delete files in {directory} on that host")
-        }
-        Purpose::Sandbox => "make it write less to its container, sandbox and logs".to_owned(),
+fn describe_cleanup(gain: &Gain) -> String {
+    let place = describe_place(&gain.directory, &gain.purpose);
+    match &gain.purpose {
+        Purpose::KeptRoot(command) => format!("delete data in {place}, or discard them all with {command}"),
+        Purpose::Sandbox => format!("make it write less to {place}"),
+        _ => format!("delete data in {place}"),
     }
 }

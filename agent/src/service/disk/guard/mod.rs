@@ -9,7 +9,6 @@ mod deleted;
 mod items;
 mod messages;
 mod monitor;
-mod project_paths;
 mod team_limit;
 mod teams;
 mod walk;
@@ -22,26 +21,26 @@ use locking::lock;
 use model::problems::{Problem, ProblemKind};
 use runtime::Runtime;
 use security::access;
-use serving::clock;
 use tokio::sync::Notify;
 
 use super::usage::{Unit, Usage};
 use crate::config::{Config, MinFreeDisk};
-use crate::logic::disk_guard::{Destinations, Ledger, Writer};
+use crate::logic::disk_guard::{Ledger, Reading, Writer};
 use crate::service::AgentContext;
 use crate::service::containerizer::Provisioner;
 pub(super) use budget::Space;
-pub(crate) use items::{measure_run, writable_persistent_volumes};
+pub(crate) use items::{has_data, measure_run, writable_persistent_volumes};
 use monitor::Monitor;
-use project_paths::ProjectPaths;
 use teams::Team;
 pub(crate) use teams::{DISK_REMEDY, bounded_team};
+
+/// Leaves room for the host's other problems.
+const MAX_REPORTED: usize = 20;
 
 pub(crate) struct DiskGuard {
     /// By device.
     disks: Mutex<BTreeMap<(u64, Unit), Disk>>,
     teams: Mutex<BTreeMap<access::Path, Team>>,
-    pub(crate) project_paths: ProjectPaths,
     pub(crate) min_free: MinFreeDisk,
     stops_writers: bool,
     enforces_quota: bool,
@@ -66,7 +65,6 @@ impl DiskGuard {
         DiskGuard {
             disks: Mutex::default(),
             teams: Mutex::default(),
-            project_paths: ProjectPaths::default(),
             min_free: config.min_free_disk,
             stops_writers: config.enforces_min_free_disk && !config.min_free_disk.is_off(),
             enforces_quota: config.enforces_team_disk_quota || config.disk_quota.enforced,
@@ -82,36 +80,33 @@ impl DiskGuard {
         Box::pin(Monitor::new(self, context).run()).await;
     }
 
-    /// The message if a workload, or a volume that it would write to, has filled a disk.
-    pub(crate) fn refusal(&self, writer: &Writer, destinations: &Destinations) -> Option<String> {
-        lock(&self.disks).values().find_map(|disk| {
-            let (stopped, stop) = disk.ledger.refusal(writer, destinations)?;
-            Some(if stopped == writer {
-                disk.stop_message(writer, stop)
-            } else {
-                disk.volume_message(writer, stop)
-            })
-        })
+    /// The message if a workload has filled a disk.
+    pub(crate) fn refusal(&self, writer: &Writer, has_new_root: bool) -> Option<String> {
+        let disks = lock(&self.disks);
+        disks.values().find_map(|disk| Some(disk.stop_message(disk.ledger.refusal(writer, has_new_root)?)))
     }
 
-    pub(crate) fn on_launch(&self, writer: &Writer, sandbox: Option<&Path>, destinations: &Destinations) {
+    /// See [`Ledger::on_launch`].
+    pub(crate) fn on_launch(&self, empty: &Reading, new_sandbox: Option<&Path>, directories: &[PathBuf]) {
         for disk in lock(&self.disks).values_mut() {
-            disk.ledger.on_launch(clock::now().instant, writer, sandbox, destinations);
+            disk.ledger.on_launch(empty, new_sandbox, directories);
         }
     }
 
-    /// Like [`Usage::problem`], and names who fills the device.
-    pub(super) fn problem(
+    /// The result of [`Usage::problem`], which also names who fills the device, and the problems of those workloads.
+    pub(super) fn problems(
         &self,
         device: u64,
         usage: Usage,
         kind: ProblemKind,
         directory: &Path,
-    ) -> Option<Problem> {
-        let mut problem = usage.problem(kind, directory)?;
-        if let Some(disk) = lock(&self.disks).get(&(device, usage.scarce_unit()?)) {
-            disk.add_ranking(&mut problem);
-        }
-        Some(problem)
+    ) -> Vec<Problem> {
+        let Some(mut problem) = usage.problem(kind, directory) else { return Vec::new() };
+        let disks = lock(&self.disks);
+        let Some(disk) = usage.scarce_unit().and_then(|unit| disks.get(&(device, unit))) else {
+            return vec![problem];
+        };
+        disk.add_ranking(&mut problem);
+        std::iter::once(problem).chain(disk.filler_problems().take(MAX_REPORTED)).collect()
     }
 }

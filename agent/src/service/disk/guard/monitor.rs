@@ -1,4 +1,4 @@
-//! Polls the free space, starts the walks that the ledgers and the teams' limits ask for, and kills stopped workloads.
+//! Polls the free space, starts the walks that the ledgers and the teams' limits ask for, and stops workloads.
 //!
 //! Walks run in parallel and beside the polls, so that a workload with many files doesn't delay the verdict on another.
 
@@ -20,7 +20,7 @@ use super::super::usage::{Unit, Usage};
 use super::items::{Item, Runs, Scope, all_runs};
 use super::team_limit::TeamLimit;
 use super::walk::{Size, Walker};
-use super::{Disk, DiskGuard, Space};
+use super::{Disk, DiskGuard, MAX_REPORTED, Space};
 use crate::logic::Event;
 use crate::logic::disk_guard::{Ledger, Purpose, Reading, Writer};
 use crate::service::AgentContext;
@@ -32,16 +32,12 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_WALKS: usize = 16;
 /// Time for which status reports a stop that leaves nothing to clean. Its refusal may end at once, or outlive the app.
 const NOTICE_TIME: Duration = Duration::from_secs(300);
-/// Leaves room for the host's other problems.
-const MAX_REPORTED: usize = 20;
 
 /// The items that are measured and recorded together, so that a move between them doesn't count as growth.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Group {
     Team(Path),
-    Workload(Writer),
-    /// Items without a writer, by their holder.
-    Idle(String),
+    Holder(String),
 }
 
 struct Batch {
@@ -69,8 +65,8 @@ pub(super) struct Monitor {
     /// The summed time of its walks so far, and that of the last finished sweep.
     walk_time: Duration,
     sweep_cost: Duration,
-    /// The containers to kill, with the message. One that is still starting ignores the event, so it is repeated.
-    doomed: BTreeMap<ContainerId, String>,
+    /// The containers to stop, with the message. One that is still starting ignores the event, so it is repeated.
+    doomed: BTreeMap<ContainerId, (Writer, String)>,
     /// The problems of the stops for a sandbox, with their times.
     notices: BTreeMap<Writer, (Instant, Problem)>,
 }
@@ -128,7 +124,9 @@ impl Monitor {
 
             let teams = self.find_due_teams(&poll);
             if poll.needs_sweep || !teams.is_empty() {
-                self.enqueue(Scope { teams, is_complete: poll.needs_sweep }, poll.at).await?;
+                let project_paths =
+                    lock(&self.guard.disks).values().flat_map(|disk| disk.ledger.project_paths()).collect();
+                self.enqueue(Scope { teams, is_complete: poll.needs_sweep, project_paths }, poll.at).await?;
             }
             self.start_walks();
 
@@ -176,11 +174,8 @@ impl Monitor {
         let view = self.context.reader.view().await?;
         let paths = self.context.paths.clone();
         let grants = self.context.policy.now().grants;
-        let guard = self.guard.clone();
         let mut runs = take(&mut self.runs);
-        let listed = spawn_blocking(move || {
-            (runs.list(&scope, &view, &paths, &grants, &guard.project_paths), scope, runs)
-        });
+        let listed = spawn_blocking(move || (runs.list(&scope, &view, &paths, &grants), scope, runs));
         let (listing, scope, runs) = listed.await.ok()?;
         self.runs = runs;
 
@@ -198,11 +193,7 @@ impl Monitor {
                 groups.entry(Group::Team(team.clone())).or_default().push(item.clone());
             }
             if scope.is_complete && item.teams.is_empty() {
-                let group = match item.writers.first() {
-                    Some(run) => Group::Workload(run.writer.clone()),
-                    None => Group::Idle(item.holder.clone()),
-                };
-                groups.entry(group).or_default().push(item);
+                groups.entry(Group::Holder(item.holder.clone())).or_default().push(item);
             }
         }
 
@@ -285,7 +276,7 @@ impl Monitor {
         }
     }
 
-    /// Kills the containers of the workloads that the ledgers stop.
+    /// Stops the containers of the workloads that the ledgers stop.
     async fn stop_writers(&mut self) -> Option<()> {
         let stopped = self.judge();
         if stopped.is_empty() && self.doomed.is_empty() {
@@ -296,15 +287,21 @@ impl Monitor {
         let view = self.context.reader.view().await?;
         if !stopped.is_empty() {
             for (path, run) in all_runs(&view) {
-                if let Some(why) = stopped.get(&Writer::new(path, &run)) {
-                    self.doomed.insert(run.container.clone(), why.clone());
+                if let Some((writer, why)) = stopped.get_key_value(&Writer::new(path, &run)) {
+                    self.doomed.insert(run.container.clone(), (writer.clone(), why.clone()));
                 }
             }
         }
 
         self.doomed.retain(|container, _| view.is_live(container));
-        for (container, why) in self.doomed.clone() {
-            self.context.reader.send(Event::DiskQuotaExceeded { container, why }).await;
+        for (container, (writer, why)) in self.doomed.clone() {
+            let is_urgent = lock(&self.guard.disks).values().any(|disk| disk.ledger.is_out_of_grace(&writer));
+            let event = if is_urgent {
+                Event::DiskQuotaExceeded { container, why }
+            } else {
+                Event::DiskFilled { container, why }
+            };
+            self.context.reader.send(event).await;
         }
         Some(())
     }
@@ -321,15 +318,15 @@ impl Monitor {
         let mut problems = BTreeMap::new();
         for disk in lock(&self.guard.disks).values_mut() {
             for (writer, stop) in disk.ledger.judge(now, &is_exempt) {
-                if stop.purpose == Purpose::Sandbox {
+                if stop.gain.purpose == Purpose::Sandbox {
                     self.notices.insert(writer.clone(), (now, disk.notice(&writer, &stop)));
                 } else {
                     self.notices.remove(&writer);
                 }
-                stopped.insert(writer.clone(), disk.stop_message(&writer, &stop));
+                stopped.insert(writer.clone(), disk.stop_message(&stop));
             }
             for (writer, stop) in disk.ledger.stops() {
-                if stop.purpose != Purpose::Sandbox || self.notices.contains_key(writer) {
+                if stop.gain.purpose != Purpose::Sandbox || self.notices.contains_key(writer) {
                     problems.insert(writer.clone(), disk.stop_problem(writer, stop));
                 }
             }
@@ -423,14 +420,13 @@ impl DiskGuard {
             lock(&self.disks).iter_mut().filter(|(_, disk)| disk.ledger.is_watched())
         {
             for (item, size) in &measured {
-                let Some(edition) = size.edition else { continue };
                 let content = size.by_device.get(device).copied().unwrap_or_default();
                 let reading = Reading {
                     purpose: item.purpose.clone(),
                     holder: item.holder.clone(),
                     amount: if *unit == Unit::Bytes { content.bytes } else { content.inodes },
-                    edition,
                     writers: item.writers.iter().map(|run| run.writer.clone()).collect(),
+                    has_data: item.writers.iter().any(|run| run.has_data),
                     begun: batch.listed_at,
                     ended,
                 };

@@ -107,6 +107,7 @@ impl TeamLimit {
     fn charge(&self, item: Item, bytes: u64) -> budget::Item {
         let bounded = item.writers.into_iter().filter(|run| run.team.as_ref() == Some(&self.team));
         budget::Item {
+            is_kept_root: matches!(item.purpose, Purpose::KeptRoot(_)),
             directory: item.directory,
             bytes,
             writers: bounded.map(|run| run.container).collect(),
@@ -139,7 +140,7 @@ impl TeamLimit {
     }
 }
 
-/// The clauses that explain a team's usage: its number of files if that dominates, and a volume that has most.
+/// The clauses that explain a team's usage: its number of files if that dominates, and what has over a third.
 fn describe_contents(measured: &[(Item, Size)]) -> String {
     let charged: u64 = measured.iter().map(|(_, size)| size.charged).sum();
     let files: u64 =
@@ -150,10 +151,14 @@ fn describe_contents(measured: &[(Item, Size)]) -> String {
         clauses
             .push(format!("; its {files} files here count as at least {} each", format_bytes(INODE_BYTES)));
     }
-    if let Some((item, _)) = measured.iter().find(|(_, size)| size.charged > charged / 2)
-        && let Purpose::NamedVolume(name) = &item.purpose
-    {
-        clauses.push(format!("; most is in the volume {name}"));
+    for (item, _) in measured.iter().filter(|(_, size)| size.charged > charged / 3) {
+        match &item.purpose {
+            Purpose::NamedVolume(name) => clauses.push(format!("; much is in the volume {name}")),
+            Purpose::KeptRoot(command) => {
+                clauses.push(format!("; much is in the files of {}, which {command} discards", item.holder));
+            }
+            _ => {}
+        }
     }
     clauses.concat()
 }

@@ -25,7 +25,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 pub(crate) const DISK_REMEDY: &str = "delete files with `tepui run --user=root --ulimit=fsize=0 -v VOLUME:/data \
     IMAGE rm /data/FILE`, or \
     whole volumes with `tepui volume delete` and `tepui volume purge`, or a service's own files with \
-    `tepui compose up --force_recreate`, or have an admin add quota or disk space";
+    `tepui compose -p STACK up -d --force_recreate SERVICE`, or have an admin add quota or disk space";
 
 #[derive(Default)]
 pub(super) struct Team {
@@ -33,6 +33,7 @@ pub(super) struct Team {
     pub(super) new_runs: Vec<(Path, Arc<RunId>)>,
     pub(super) quota: TeamDiskQuota,
     used: u64,
+    excused: u64,
     room: Option<u64>,
     /// The message while the team exceeds its limit.
     excess: Option<String>,
@@ -110,6 +111,7 @@ impl DiskGuard {
         let mut teams = lock(&self.teams);
         let Some(team) = teams.get_mut(team) else { return };
         team.used = verdict.used;
+        team.excused = verdict.excused;
         team.is_measured = true;
         team.room = verdict.room;
         team.quiet.clone_from(&verdict.quiet);
@@ -146,7 +148,8 @@ impl DiskGuard {
         let mut was_empty = true;
         loop {
             let role = |team: &Path| team.as_str().trim_start_matches('/').to_owned();
-            let bytes = lock(&self.teams).iter().map(|(path, team)| (role(path), team.used)).collect();
+            let bytes =
+                lock(&self.teams).iter().map(|(path, team)| (role(path), team.used - team.excused)).collect();
             let usage = TeamDiskUsage { bytes };
             let is_empty = usage.bytes.is_empty();
             // An empty report is sent only once, after the last team has gone.

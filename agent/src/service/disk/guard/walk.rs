@@ -1,13 +1,12 @@
 //! Measures an item for both rules in one walk. All calls are blocking.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use runtime::Runtime;
 
+use super::super::free_space::disk_id;
 use super::super::measure::{Content, INODE_BYTES, MeasureError, tally};
 use super::budget::SCARCE;
 use super::deleted::find_deleted;
@@ -21,8 +20,6 @@ pub(super) struct Size {
     /// The bytes that count against a team's limit.
     pub(super) charged: u64,
     pub(super) by_device: BTreeMap<u64, Content>,
-    /// None if the agent has changed the directory during the walk.
-    pub(super) edition: Option<u64>,
 }
 
 pub(super) struct Walker<'a> {
@@ -39,7 +36,6 @@ impl Walker<'_> {
             return Some(size.clone());
         }
 
-        let edition = read_edition(&item.directory, &item.purpose);
         let mut size = Size::default();
         // First, so that a file that is deleted during the walk doesn't count twice.
         self.add_deleted(&mut size, item);
@@ -56,9 +52,6 @@ impl Walker<'_> {
         }
         for layer in item.containers.iter().flat_map(|container| self.paths.writable_layers(container)) {
             self.add_tree(&mut size, &layer)?;
-        }
-        if edition == read_edition(&item.directory, &item.purpose) {
-            size.edition = edition;
         }
 
         if let Some(finished) = &item.finished
@@ -81,15 +74,16 @@ impl Walker<'_> {
         if metadata.is_dir() {
             return self.add_tree(size, &path);
         }
-        size.by_device
-            .insert(metadata.dev(), Content::file(metadata.blocks().saturating_mul(512), metadata.len()));
+        size.by_device.insert(
+            disk_id(&path).ok()?,
+            Content::file(metadata.blocks().saturating_mul(512), metadata.len()),
+        );
         Some(())
     }
 
     fn add_tree(&self, size: &mut Size, directory: &Path) -> Option<()> {
-        if let Some(devices) = self.devices
-            && fs::metadata(directory).is_ok_and(|metadata| !devices.contains(&metadata.dev()))
-        {
+        let device = disk_id(directory).ok();
+        if self.devices.zip(device).is_some_and(|(devices, device)| !devices.contains(&device)) {
             return Some(());
         }
 
@@ -99,7 +93,7 @@ impl Walker<'_> {
         };
         // Nesting must not hide files from a quota.
         size.charged += if tree.is_too_deep { tree.allocated.max(SCARCE) } else { tree.allocated };
-        size.by_device.entry(tree.device).or_default().add(tree.content);
+        size.by_device.entry(device?).or_default().add(tree.content);
         Some(())
     }
 
@@ -112,9 +106,9 @@ impl Walker<'_> {
         for file in find_deleted(processes, &item.directory) {
             size.charged += file.allocated.max(INODE_BYTES);
 
-            // A reader hasn't written the file, and one in a host path wasn't counted before its deletion.
-            if file.is_writable && !item.host_mounts.iter().any(|mount| file.path.starts_with(mount)) {
-                let layers = || Some(fs::metadata(self.paths.provisioner()).ok()?.dev());
+            // A reader hasn't written the file.
+            if file.is_writable {
+                let layers = || disk_id(&self.paths.provisioner()).ok();
                 if let Some(device) = file.device.or_else(layers) {
                     size.by_device.entry(device).or_default().add(Content::file(file.allocated, file.length));
                 }
@@ -129,42 +123,4 @@ fn find_relocated_data(item: &Item) -> Option<PathBuf> {
     let is_relocated =
         matches!(item.purpose, Purpose::NamedVolume(_)) && (data.is_symlink() || is_mount_point(&data));
     if is_relocated { data.canonicalize().ok() } else { None }
-}
-
-/// A number that changes when the agent replaces or fills a directory; `None` if that is missing.
-fn read_edition(directory: &Path, purpose: &Purpose) -> Option<u64> {
-    if *purpose == Purpose::Sandbox {
-        return Some(0);
-    }
-
-    let metadata = fs::metadata(directory).ok()?;
-    // Containers see only a named volume's `data`. Whenever the agent writes there, it also renames something beside it.
-    let time =
-        if matches!(purpose, Purpose::NamedVolume(_)) { metadata.modified() } else { metadata.created() };
-    let mut hasher = DefaultHasher::new();
-    (metadata.dev(), metadata.ino(), time.ok()).hash(&mut hasher);
-    Some(hasher.finish())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_edition_changes_with_a_restore_but_not_with_writes() {
-        let volume = tempfile::tempdir().unwrap();
-        let data = volume.path().join("data");
-        fs::create_dir(&data).unwrap();
-        fs::File::open(volume.path()).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
-        let named = || read_edition(volume.path(), &Purpose::NamedVolume(String::new())).unwrap();
-        let persistent = || read_edition(&data, &Purpose::PersistentVolume).unwrap();
-        let before = [named(), persistent()];
-
-        fs::write(data.join("file"), "x").unwrap();
-        assert_eq!([named(), persistent()], before);
-
-        fs::rename(&data, volume.path().join("old")).unwrap();
-        fs::create_dir(&data).unwrap();
-        assert!(named() != before[0] && persistent() != before[1]);
-    }
 }

@@ -1,6 +1,8 @@
 //! PostgreSQL and a site run on a small host with default settings, beside one bad neighbour after another. No neighbour has
 //! a limit or a team. Each would take more than the host has; the caps of `host.sh` protect the real machine.
 
+mod full_disk;
+
 use std::fs;
 
 use integration::images::busybox;
@@ -31,7 +33,7 @@ const HOST_BUILD: &str = "sh -c 'echo $$ >/sys/fs/cgroup/memory/$TEPUI_CGROUPS_R
 /// The subshell exits when it can't fork, and its children stay.
 const PROCESS_LEAK: &str = "(for i in $(seq 2000); do sleep 999 & done)";
 /// Logs 12 MB in each attempt.
-const CRASH_LOOP: &str = "touch /data/go; yes \"$(seq -s , 300)\" | head -c 12000000; exit 1";
+const CRASH_LOOP: &str = "touch /tmp/go; yes \"$(seq -s , 300)\" | head -c 12000000; exit 1";
 /// A session that keeps three copies of 50 MB, and so is the largest process of all containers.
 const LARGE_SESSION: &str =
     "do 'declare kept text := repeat(repeat(''x'', 1000), 50000); begin perform pg_sleep(9999); end'";
@@ -96,20 +98,19 @@ impl Shop {
     fn start_neighbour(&self, stack: &str, script: &str) {
         println!("--- {stack}");
         let script = format!(
-            "until rm /data/go 2>/dev/null; do sleep 0.2; done; cd /tmp; {script}; exec /bin/sleep 999"
+            "until rm /tmp/go 2>/dev/null; do sleep 0.2; done; cd /tmp; {script}; exec /bin/sleep 999"
         );
         let service = json!({
             "image": self.image("busybox"),
             "command": ["sh", "-c", script.replace('$', "$$")],
             "restart": "always",
             "stop_grace_period": "0s",
-            "volumes": ["data:/data"],
         });
         self.deploy(stack, &json!({"bad": service}));
         self.server.run(
             "pid=$(pgrep -of '^sh -c until') && \
              [ $(grep -cE \":(memory|pids):/$TEPUI_CGROUPS_ROOT/\" /proc/$pid/cgroup) = 2 ] && \
-             touch /proc/$pid/root/data/go",
+             touch /proc/$pid/root/tmp/go",
         );
     }
 
@@ -180,10 +181,9 @@ fn a_database_and_a_site_outlive_neighbours_without_limits() {
         shop.compose(stack, "down");
     }
     roots_are_filled_and_discarded(&shop);
-    a_volume_is_filled_and_cleaned(&shop);
     a_crash_loop_pays_with_its_logs(&shop);
 
-    assert_eq!(shop.query("select count(distinct note), count(*) from orders"), "7|7000");
+    assert_eq!(shop.query("select count(distinct note), count(*) from orders"), "6|6000");
     traffic.assert_none_failed();
 }
 
@@ -196,19 +196,6 @@ fn roots_are_filled_and_discarded(shop: &Shop) {
 
     shop.fill_disk("inodes", INODE_EATER);
     shop.compose("inodes", "down");
-    shop.wait_for_room();
-}
-
-fn a_volume_is_filled_and_cleaned(shop: &Shop) {
-    let remedy = shop.fill_disk("volume", &format!("cd /data; echo kept >first; {WRITER}"));
-    let advice = remedy.split('`').find(|part| part.starts_with("tepui run")).or_fail(&remedy);
-    let cleanup =
-        advice.replace("IMAGE", &shop.image("busybox")).replace("/data/FILE", "$(seq -f /data/debug.%g 15)");
-    shop.site.user.run(&cleanup);
-
-    let read = "tepui compose -f volume.yaml exec -T bad cat /data/first";
-    shop.site.wait_for(read, |output| output.stdout.trim() == "kept");
-    shop.compose("volume", "down");
     shop.wait_for_room();
 }
 
