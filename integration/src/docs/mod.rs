@@ -8,6 +8,9 @@
 //! - `retry`: the commands change nothing; each is repeated until its output matches (30 seconds at most);
 //! - `norun`: can't run in a test; the line before the block gives the reason, as `<!-- norun: why -->`.
 //!
+//! A code block after the paragraph "`NAME`:" is a file, and is written to the current directory of the page's own host.
+//! After "Append to `NAME`:", it is added to the end of that file.
+//!
 //! Steps that only the test needs (setup, waiting, extra checks) go between the lines `<!-- test` or `<!-- test retry` and
 //! `-->`, where readers don't see them. Pages need no cleanup: their processes are killed and their cgroups removed.
 //!

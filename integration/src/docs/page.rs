@@ -1,4 +1,4 @@
-//! Parses a documentation page and extracts its terminals.
+//! Parses a documentation page and extracts its terminals and files.
 
 use std::fs;
 use std::path::Path;
@@ -17,7 +17,8 @@ pub struct Page {
     pub blocks: Vec<Block>,
 }
 
-/// A terminal: a code block marked `console`, or an HTML comment that begins with `test`.
+/// A terminal: a code block marked `console`, or an HTML comment that begins with `test`. A code block with a file's name
+/// as its caption becomes a terminal that writes the file.
 #[derive(Clone, Debug, Default)]
 pub struct Block {
     /// Number of its first line, from 1.
@@ -83,7 +84,9 @@ fn blocks(page: &str, text: &str) -> Vec<Block> {
     let mut found = Vec::new();
     let mut open: Option<Block> = None;
     let mut before = "";
-    for (number, line) in (1..).zip(text.lines()) {
+    let all_lines: Vec<&str> = text.lines().collect();
+    let mut lines = (1..).zip(text.lines());
+    while let Some((number, line)) = lines.next() {
         match open.take() {
             Some(block) if line == block.last_line() => found.push(block),
             Some(mut block) => {
@@ -91,6 +94,15 @@ fn blocks(page: &str, text: &str) -> Vec<Block> {
                 open = Some(block);
             }
             None => {
+                if line.starts_with("```")
+                    && let [.., "", caption, ""] = all_lines[..number - 1]
+                    && let Some(command) = write_command(caption)
+                {
+                    let content = lines.by_ref().map(|(_, line)| line).take_while(|line| *line != "```");
+                    found.push(file_block(number, &command, content));
+                    continue;
+                }
+
                 found.extend(included(number, line));
                 open = begin(number, line, before);
             }
@@ -99,6 +111,27 @@ fn blocks(page: &str, text: &str) -> Vec<Block> {
     }
     assert!(open.is_none(), "{page}: a block doesn't end");
     found
+}
+
+/// The command that writes its input to the file that a caption names, if the line is such a caption.
+fn write_command(caption: &str) -> Option<String> {
+    let (verb, name) = caption.strip_suffix("`:")?.split_once('`')?;
+    if name.contains(['`', ' ']) {
+        return None;
+    }
+
+    match verb {
+        "" => Some(format!("mkdir -p \"$(dirname {name})\" && cat >{name}")),
+        "Append to " => Some(format!("test -f {name} && cat >>{name} || echo there is no {name}")),
+        _ => None,
+    }
+}
+
+fn file_block<'a>(number: usize, command: &str, content: impl Iterator<Item = &'a str>) -> Block {
+    let content: Vec<&str> = content.collect();
+    let command = format!("{{ {command}; }} <<'END_OF_FILE'\n{}\nEND_OF_FILE", content.join("\n"));
+    let step = Step { line: number, host: String::new(), command, expected: Vec::new() };
+    Block { line: number, steps: vec![step], ..Block::default() }
 }
 
 /// The blocks of the transcript that a line `<!-- transcript: NAME -->` names, as hidden steps at that line.
@@ -151,7 +184,10 @@ fn prompt(line: &str) -> Option<(&str, &str)> {
 
 #[cfg(test)]
 mod tests {
+    use std::process::Command;
+
     use super::*;
+    use crate::process::check_output;
 
     #[test]
     fn terminal_blocks_are_parsed() {
@@ -165,6 +201,22 @@ mod tests {
         assert_eq!(first.expected, ["out $ x", "> out"]);
         assert_eq!((second.command.as_str(), second.host.as_str()), ("c", "m1"));
         assert!(!found[1].runs() && found[1].reason.as_deref() == Some("why"));
+    }
+
+    #[test]
+    fn blocks_with_a_caption_write_their_file() {
+        let text = "# A\n\n`a/b.yaml`:\n\n```yaml\n$ x\n\n```\n\n\
+                    Append to `a/b.yaml`:\n\n```yaml\n  `${y}`\n```\n\n\
+                    Look at `a/b.yaml`:\n\n```yaml\nprose\n```\n\n\
+                    A sentence that ends with\n`a/b.yaml`:\n\n```yaml\nprose\n```\n";
+        let found = blocks("p", text);
+        assert_eq!(found.len(), 2);
+
+        let dir = tempfile::tempdir().unwrap();
+        for step in found.iter().flat_map(|block| &block.steps) {
+            check_output(Command::new("bash").args(["-c", &step.command]).current_dir(dir.path()));
+        }
+        assert_eq!(fs::read_to_string(dir.path().join("a/b.yaml")).unwrap(), "$ x\n\n  `${y}`\n");
     }
 
     #[test]

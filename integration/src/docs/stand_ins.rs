@@ -22,31 +22,15 @@ impl StandIn {
     }
 }
 
-pub(super) const STAND_INS: [StandIn; 5] = [
+pub(super) const STAND_INS: [StandIn; 4] = [
     StandIn { name: "postgres:17", build: postgres },
     StandIn { name: "nginx", build: nginx },
     StandIn { name: "nginx:1.27", build: nginx },
     StandIn { name: "nginx:1.28", build: nginx },
-    StandIn { name: "miniflux/miniflux", build: miniflux },
 ];
 
 const NGINX_CONFIGURATION: &str =
     "user web; events {} http { server { listen 80; root /usr/share/nginx/html; } }\n";
-
-/// Answers every request as Miniflux answers `/healthcheck`: with `OK`, if it can log in at `DATABASE_URL`.
-const MINIFLUX: &str = r#"#!/bin/sh
-case $1 in
--healthcheck) exec wget -qO- http://127.0.0.1:8080/healthcheck ;;
--respond)
-    while read -r line && [ ${#line} -gt 1 ]; do :; done
-    if "$(ls /usr/lib/postgresql/*/bin/psql | tail -n 1)" "$DATABASE_URL" -c 'select 1' >/dev/null 2>&1; then
-        printf 'HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\nOK'
-    else
-        printf 'HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\nContent-Length: 0\r\n\r\n'
-    fi ;;
-*) exec nc -ll -p 8080 -e /bin/miniflux -respond ;;
-esac
-"#;
 
 fn postgres() -> Image {
     postgres::image()
@@ -62,12 +46,4 @@ fn nginx() -> Image {
         .layer(layer.file("etc/nginx/nginx.conf", NGINX_CONFIGURATION))
         .config("Cmd", json!(["/usr/sbin/nginx", "-g", "daemon off;"]))
         .config("StopSignal", json!("SIGQUIT"))
-}
-
-fn miniflux() -> Image {
-    let layer = Layer::new().packed(Packing::Plain).host_programs("/usr/lib/postgresql/*/bin/psql");
-    busybox()
-        .layer(layer.owned("bin/miniflux", 0o755, 0, MINIFLUX))
-        .config("User", json!("web"))
-        .config("Cmd", json!(["/bin/miniflux"]))
 }
