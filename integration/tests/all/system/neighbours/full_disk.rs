@@ -128,7 +128,7 @@ fn a_volume_is_filled_and_cleaned(host: &Host) {
     host.run(&format!(
         "tepui app create --id=/new --image={image} --mem=32 --volume=new:/data --command=true --wait=false"
     ));
-    host.site.wait_for("tepui app show /new", |app| app.stdout.contains("disk is full"));
+    host.site.wait_for("tepui app explain /new", |app| app.stdout.contains("disk is full"));
 
     host.run("tepui compose -p shop exec -T db test -e debug.1");
     assert!(host.run("tepui compose -p shop logs").contains("finished"));
