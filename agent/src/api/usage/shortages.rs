@@ -52,9 +52,9 @@ fn read(measured: &Measured) -> Option<Reading> {
     let containers = || measured.containers.iter().filter_map(|(_, statistics)| statistics.as_ref());
     let counts = containers()
         .filter_map(|usage| Some(ProcessCount { used: usage.pids_current?, limit: usage.pids_limit? }));
-    let count_kills = |of_host: bool| {
+    let count_kills = |is_for_host: bool| {
         containers()
-            .filter(|usage| usage.has_host_oom_kills == of_host)
+            .filter(|usage| usage.has_host_oom_kills == is_for_host)
             .filter_map(|usage| usage.oom_kills)
             .sum()
     };

@@ -32,7 +32,7 @@ pub(super) fn policy(
     let memory = Memory {
         request: limits.memory_request_bytes.unwrap_or(0),
         limit: limits.memory_limit_bytes,
-        capacity: config.host_defaults.memory.filter(|_| is_scored),
+        capacity: if is_scored { config.host_defaults.memory } else { None },
     };
     OomPolicy::new(task, explicit, memory)
 }
