@@ -12,6 +12,7 @@ LONG_TESTS='package(integration) and (
     test(/^system::(chaos::no_work_|many_tasks::|team_console::)/)
     or test(/^system::docker::(shop::|networks_and_mounts::|crashes_edits_)/)
     or test(/^system::encryption::encryption_survives_/)
+    or test(/^system::neighbours::full_disk::/)
     or test(/^system::rolling_upgrade::.*_behind_the_gateway_/)
     or test(/^system::three_servers::(outages_of_|seven_commands_)/)
     or test(/^(system::builds::built_image_outlives_|launch::system::a_debian_image_has_)/)
