@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs Debian 13's Docker Engine into DIRECTORY/bin, and buildx into DIRECTORY/cli-plugins. It has the containerd
 # image store, which Debian 12's lacks. The packages are only unpacked, and apt's own sources don't change.
-# Usage: install_current.sh DIRECTORY      Does nothing if they are there.
+# Usage: install_current.sh DIRECTORY [PACKAGE...]      Adds these packages of Debian 13. Does nothing if Docker is there.
 set -euo pipefail
 mkdir -p "$1/bin"
 cd "$1"
@@ -20,7 +20,7 @@ END
 apt=(apt-get -qq -o APT::Sandbox::User=root -o Dir::Etc::SourceList=/dev/null -o "Dir::Etc::SourceParts=$PWD/apt/sources"
     -o "Dir::State::Lists=$PWD/apt/lists" -o Dir::State::Status=/dev/null -o "Dir::Cache=$PWD/apt")
 "${apt[@]}" update
-"${apt[@]}" download docker.io docker-cli docker-buildx containerd
+"${apt[@]}" download docker.io docker-cli docker-buildx containerd "${@:2}"
 # Debian 13's runc needs a newer libc than Debian 12 has. The host's package lists may be missing or old.
 download=(apt-get download -qq -o APT::Sandbox::User=root runc)
 "${download[@]}" || { apt-get update -qq && "${download[@]}"; }

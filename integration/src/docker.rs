@@ -1,6 +1,7 @@
 //! Debian's Docker Engine with Docker Compose, which tests and benchmarks compare tepui with, and a current one
 //! for builds.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::os::unix::fs::symlink;
@@ -9,7 +10,7 @@ use std::process::{Child, Command, Stdio};
 
 use crate::images::target_dir;
 use crate::test_env::TestEnv;
-use crate::{Host, OrFail, eventually};
+use crate::{CommandOutput, Host, OrFail, eventually};
 
 /// Runs its arguments in the sandbox of the script `$0`, but in the caller's network.
 const SANDBOX: &str = r#"exec bash "$0" nsenter --net=/proc/self/fd/9 "$@" 9</proc/self/ns/net"#;
@@ -125,4 +126,37 @@ impl Drop for Docker {
         // This closes the standard input first.
         let _ = self.sandbox.wait();
     }
+}
+
+/// Compares the output of a scenario's steps on Docker and on tepui. Only the lines of `differences.txt` may differ.
+#[track_caller]
+pub fn assert_same_observations(scenario: &str, theirs: CommandOutput, ours: &CommandOutput) {
+    println!("--- steps on tepui\n{}--- observed on Docker\n{}", ours.stderr, theirs.stdout);
+    let theirs = theirs.expect(0);
+    let timeouts: Vec<&str> = theirs.stdout.lines().filter(|line| line.contains("TIMEOUT")).collect();
+    assert!(timeouts.is_empty(), "the scenario is wrong about Docker: {timeouts:?}\n{}", theirs.stderr);
+    let found = differences(scenario, &theirs, ours);
+    let listed = fs::read_to_string(scripts().join("differences.txt")).or_fail("differences.txt");
+    let deliberate: BTreeSet<String> =
+        listed.lines().filter(|line| line.starts_with(scenario)).map(str::to_owned).collect();
+    let unexpected: Vec<_> = found.difference(&deliberate).collect();
+    let gone: Vec<_> = deliberate.difference(&found).collect();
+    assert!(found == deliberate, "unexpected differences: {unexpected:#?}\nlisted, but not found: {gone:#?}");
+    assert_eq!(ours.code, 0);
+}
+
+/// The observations that differ, as lines of `differences.txt`.
+fn differences(scenario: &str, docker: &CommandOutput, tepui: &CommandOutput) -> BTreeSet<String> {
+    let mut observations = BTreeMap::<&str, [Vec<&str>; 2]>::new();
+    for (side, output) in [docker, tepui].into_iter().enumerate() {
+        for line in output.stdout.lines() {
+            let (name, value) = line.split_once(": ").unwrap_or((line, ""));
+            observations.entry(name).or_default()[side].push(value);
+        }
+    }
+    observations.retain(|_, [theirs, ours]| theirs != ours);
+    let lines = observations.iter().map(|(name, [theirs, ours])| {
+        format!("{scenario} | {name} | {} | {}", theirs.join("; "), ours.join("; ")).trim_end().to_owned()
+    });
+    lines.collect()
 }

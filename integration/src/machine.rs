@@ -32,6 +32,7 @@ pub const SHELL_PORT: u16 = 23;
 const EXIT_MARK: &str = "--- exit code ";
 /// Directories that are downloaded once for all machines, each by the script of its name.
 const DOWNLOADS: [&str; 3] = ["kernel", "debian", "stock"];
+const DOCKER_DOWNLOADS: [&str; 4] = ["kernel", "debian", "stock", "docker"];
 /// Timeout for a script's next result. The script's own waits are shorter, since their messages say more.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(480);
 /// What `vm/guest.sh` prints after a scenario's script.
@@ -103,6 +104,12 @@ pub fn download() -> PathBuf {
     download_only(&DOWNLOADS)
 }
 
+/// Like [`download`], for [`Machine::boot_with_docker`]. Returns the path of Docker Compose.
+#[track_caller]
+pub fn download_docker() -> PathBuf {
+    download_only(&DOCKER_DOWNLOADS).join("docker-client/cli-plugins/docker-compose")
+}
+
 #[track_caller]
 fn download_only(names: &[&str]) -> PathBuf {
     let shared = workspace().join("target/vm");
@@ -121,8 +128,11 @@ fn build(scenario: &Scenario<'_>) -> PathBuf {
     let dir = build_dir().join("vm").join(scenario.name);
     fs::create_dir_all(&dir).or_fail(dir.display());
 
-    let is_stock = matches!(scenario.name, "shell" | "pressure");
-    let names: &[&str] = if is_stock { &DOWNLOADS } else { &["kernel", "debian"] };
+    let names: &[&str] = match scenario.name {
+        "shell" | "pressure" => &DOWNLOADS,
+        "docker" => &DOCKER_DOWNLOADS,
+        _ => &["kernel", "debian"],
+    };
     let shared = download_only(names);
     for name in names {
         if !dir.join(name).exists() {
@@ -265,7 +275,18 @@ impl Machine {
     /// Builds and boots a machine, connected to the host `router`.
     #[track_caller]
     pub fn boot(router: Host, forwards: &[Forward]) -> Machine {
-        let dir = build(&Scenario { name: "shell", programs: &[], runtime_tests: &[] });
+        Machine::boot_scenario("shell", router, forwards)
+    }
+
+    /// Like [`Machine::boot`], with AppArmor and a Docker Engine that isn't started yet.
+    #[track_caller]
+    pub fn boot_with_docker(router: Host) -> Machine {
+        Machine::boot_scenario("docker", router, &[])
+    }
+
+    #[track_caller]
+    fn boot_scenario(name: &str, router: Host, forwards: &[Forward]) -> Machine {
+        let dir = build(&Scenario { name, programs: &[], runtime_tests: &[] });
         router.shell(&format!(
             "ip tuntap add tap0 mode tap; ip address add {ROUTER_ADDRESS}/24 dev tap0; \
              ip address add fd00::fe/64 dev tap0 nodad; ip link set tap0 up; echo 1 >/proc/sys/net/ipv4/ip_forward; \

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the virtual machine's initramfs and root disk: Debian with systemd, the binary under test or TEST_PACKAGE, an image,
 # and the test scripts. Nothing is mounted or installed on the host.
-# Usage: SCENARIO=cgroups|units|pressure|shell build.sh DIR TEPUI OCI_LAYOUT [PROGRAM PATH]...   (DIR has kernel/, debian/ and stock/; PATH is where a program goes)
+# Usage: SCENARIO=cgroups|units|pressure|shell|docker build.sh DIR TEPUI OCI_LAYOUT [PROGRAM PATH]...   (DIR has kernel/ and the scenario's Debian; PATH is where a program goes)
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 dir=$(cd "$1" && pwd)
@@ -13,6 +13,7 @@ root="$dir/root"
 rm -rf "$root"
 case $SCENARIO in
 shell | pressure) cp -a "$dir/stock/." "$root" ;;
+docker) cp -a "$dir/docker/." "$root" ;;
 *) cp -a "$dir/debian/." "$root" ;;
 esac
 # Copies a program without its debug information, since the emulated disk is slow.
@@ -36,7 +37,7 @@ case $SCENARIO in
 cgroups) add_program "$tepui" /usr/bin/tepui ;;
 units) add_packages ;;
 # `units` tests the first installation, so it needn't be emulated again.
-shell | pressure)
+shell | pressure | docker)
     add_packages
     chroot "$root" /usr/bin/dpkg --force-depends --force-unsafe-io --install /packages/tepui_1_tested.deb
     ;;

@@ -1,5 +1,5 @@
 #!/bin/busybox sh
-# Runs the tests of one scenario in the virtual machine, as a systemd unit. The scenario `shell` takes commands from outside.
+# Runs the tests of one scenario in the virtual machine, as a systemd unit. `shell` and `docker` take commands from outside.
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/tmp
 ip link set lo up 2>/dev/null || busybox ip link set lo up
 # Prints the time since boot, to find slow steps.
@@ -8,7 +8,7 @@ mark 'the start'
 if [ "$(cat /scenario)" = cgroups ]; then
     /cluster.sh
     /gpus.sh
-elif [ "$(cat /scenario)" = shell ]; then
+elif grep -qxE 'shell|docker' /scenario; then
     ip link set eth0 up
     ip address add 10.0.0.1/24 dev eth0
     ip address add 10.0.0.2/24 dev eth0

@@ -13,7 +13,7 @@ order=""
 networks='veth bridge vxlan nft_ct nft_nat nft_masq nft_numgen nft_fib_inet nft_chain_nat nft_reject_inet nf_conntrack_netlink'
 # Machines from stock.sh load them on demand, as a real host does.
 case ${SCENARIO:-} in
-shell | pressure) preloaded= ;;
+shell | pressure | docker) preloaded= ;;
 *) preloaded="overlay $networks" ;;
 esac
 for module in virtio_pci virtio_blk virtio_net ext4 $preloaded; do

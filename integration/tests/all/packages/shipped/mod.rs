@@ -1,5 +1,6 @@
 //! Tests of the package that a release publishes. `make test-packages` runs them, and names it in `TEST_PACKAGE`.
 
+mod docker;
 mod encryption;
 mod pressure;
 mod readme;

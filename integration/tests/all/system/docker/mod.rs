@@ -12,12 +12,11 @@ mod shared_ports;
 mod shop;
 mod volumes;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
-use integration::docker::{Docker, scripts};
+use integration::docker::{Docker, assert_same_observations, scripts};
 use integration::images::{Image, busybox};
-use integration::{CommandOutput, FreshHost, OrFail, needs};
+use integration::{FreshHost, OrFail, needs};
 
 use crate::server::site::{Site, Size, start_first_server};
 
@@ -87,38 +86,8 @@ impl Comparison {
             ))
         });
         let [theirs, ours] = runs.map(|run| run.wait_within(testkit::timeout_secs(SCENARIO_SECONDS)));
-        println!("--- steps on tepui\n{}--- observed on Docker\n{}", ours.stderr, theirs.stdout);
-        let theirs = theirs.expect(0);
-        let timeouts: Vec<&str> = theirs.stdout.lines().filter(|line| line.contains("TIMEOUT")).collect();
-        assert!(timeouts.is_empty(), "the scenario is wrong about Docker: {timeouts:?}\n{}", theirs.stderr);
-        let found = differences(scenario, &theirs, &ours);
-        let listed = fs::read_to_string(scripts().join("differences.txt")).or_fail("differences.txt");
-        let deliberate: BTreeSet<String> =
-            listed.lines().filter(|line| line.starts_with(scenario)).map(str::to_owned).collect();
-        let unexpected: Vec<_> = found.difference(&deliberate).collect();
-        let gone: Vec<_> = deliberate.difference(&found).collect();
-        assert!(
-            found == deliberate,
-            "unexpected differences: {unexpected:#?}\nlisted, but not found: {gone:#?}"
-        );
-        assert_eq!(ours.code, 0);
+        assert_same_observations(scenario, theirs, &ours);
     }
-}
-
-/// The observations that differ, as lines of `differences.txt`.
-fn differences(scenario: &str, docker: &CommandOutput, tepui: &CommandOutput) -> BTreeSet<String> {
-    let mut observations = BTreeMap::<&str, [Vec<&str>; 2]>::new();
-    for (side, output) in [docker, tepui].into_iter().enumerate() {
-        for line in output.stdout.lines() {
-            let (name, value) = line.split_once(": ").unwrap_or((line, ""));
-            observations.entry(name).or_default()[side].push(value);
-        }
-    }
-    observations.retain(|_, [theirs, ours]| theirs != ours);
-    let lines = observations.iter().map(|(name, [theirs, ours])| {
-        format!("{scenario} | {name} | {} | {}", theirs.join("; "), ours.join("; ")).trim_end().to_owned()
-    });
-    lines.collect()
 }
 
 #[test]
