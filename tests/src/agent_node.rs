@@ -310,7 +310,7 @@ impl World {
             Effect::CloseExecutor { connection } => {
                 self.send_to_executor(index, connection, ExecutorEvent::StreamEnds(connection));
             }
-            Effect::Reattach { run } => self.reattach(index, &run.container),
+            Effect::Reattach { run, .. } => self.reattach(index, &run.container),
             Effect::Kill { container, grace } => self.kill(index, container, grace),
             Effect::Evict { container, grace } => self.kill(index, container, grace),
             Effect::Destroy { container } => self.destroy(index, &container),

@@ -163,7 +163,7 @@ impl Member {
                 let started = now + self.within(Duration::from_secs(2));
                 self.schedule_event(started, container, ContainerEvent::Started);
             }
-            Effect::Reattach { run } => {
+            Effect::Reattach { run, .. } => {
                 if let Some(event) = self.host.last_event(&run.container) {
                     self.schedule_event(now, run.container.clone(), event);
                 }
