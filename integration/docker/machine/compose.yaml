@@ -21,7 +21,6 @@ services:
         { $WORKER; } 2>/dev/null
         echo worker: $$?
         exec sleep 9999
-    user: "33"
     security_opt: ["no-new-privileges:true"]
     mem_limit: 64m
     mem_reservation: 32m

@@ -6,7 +6,7 @@
 apparmor() {
     echo "label: $(sed -E 's/^(docker|tepui)-default/default/' /proc/self/attr/current)"
     # The host has a profile for this path, which allows no file.
-    [ -e /tmp/cat ] || cp /bin/busybox /tmp/cat
+    [ -e /tmp/cat ] || { cp /bin/busybox /tmp/cat.$$ && mv /tmp/cat.$$ /tmp/cat; }
     if /tmp/cat /view.sh >/dev/null 2>&1; then echo 'host profile: ignored'; else echo 'host profile: attached'; fi
 }
 
@@ -18,8 +18,6 @@ processes() {
     wait $! 2>/dev/null
     echo "signal: $?"
 
-    # Only root can create the socket /dev/log.
-    [ "$(id -u)" = 0 ] || return 0
     syslogd -n -O /tmp/log &
     for _ in $(seq 30); do
         logger hello
