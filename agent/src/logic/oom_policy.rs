@@ -1,6 +1,6 @@
 //! How the kernel's OOM killer treats the container of a task: as in Docker, or as in Mesos.
 //!
-//! | task | `oom_score_adj` | an OOM kill on cgroup v2 takes |
+//! | task | `oom_score_adj` | an OOM kill takes |
 //! |---|---|---|
 //! | Compose service, `compose run` | 0, or -800 if it is protected | one process |
 //! | one-shot or scheduled Compose service | the same | the container |

@@ -84,8 +84,7 @@ impl Layout {
         self.is_hybrid().then(|| {
             format!(
                 "this host has hybrid cgroups: limits go through the v1 controllers, {} only tracks and kills. \
-                 Requested memory becomes a soft limit, and an OOM kill takes only one process of a job or a \
-                 Mesos task, so the rest may still succeed. \
+                 Requested memory becomes a soft limit. \
                  Boot with cgroup_no_v1=all (systemd.unified_cgroup_hierarchy=1) for pure cgroup v2",
                 self.unified.display()
             )

@@ -54,6 +54,18 @@ impl Cgroups {
         files::tree(&dir)?.iter().map(|path| oom_kill(&path.join("memory.oom_control"))).sum()
     }
 
+    /// Whether the OOM killer of a hybrid host has killed a process of the container itself, not of a nested one.
+    pub(crate) fn has_partial_oom_kill(&self) -> bool {
+        self.v1("memory")
+            .is_some_and(|dir| oom_kill(&dir.join("memory.oom_control")).is_ok_and(|kills| kills > 0))
+    }
+
+    /// On a hybrid host, a descriptor that becomes readable when the container or a parent cgroup runs out of memory.
+    pub(crate) fn watch_oom_events(&self) -> Result<Option<OwnedFd>, Error> {
+        let dir = self.v1("memory").filter(|dir| dir.exists());
+        dir.map(|dir| register_event(&dir, "memory.oom_control", "")).transpose()
+    }
+
     /// The most memory that the container has used, in bytes. cgroup v2 reports it since Linux 5.19.
     pub(crate) fn memory_peak(&self) -> Option<u64> {
         let file = if self.layout.is_hybrid() { "memory.max_usage_in_bytes" } else { "memory.peak" };

@@ -180,7 +180,7 @@ pub struct ContainerSpec {
     /// `oom_score_adj` of its processes. A negative one counts as 0 where the host doesn't allow it.
     #[serde(default)]
     pub oom_score_adj: i16,
-    /// An OOM kill takes only the process that the kernel has chosen. With hybrid cgroups, that is always so.
+    /// An OOM kill takes only the process that the kernel has chosen.
     #[serde(default)]
     pub survives_oom_kills: bool,
     /// CPU, memory, number of processes.

@@ -29,8 +29,8 @@ fn an_oom_kill_is_distinguished_from_other_kills() {
 #[ignore = "needs root"]
 fn an_oom_kill_takes_one_worker_or_the_whole_container() {
     let world = world();
-    let run = |name, survives_oom_kills| {
-        let mut spec = world.script(name, "tail /dev/zero | cat");
+    let run = |name, script, survives_oom_kills| {
+        let mut spec = world.script(name, script);
         spec.limits.memory_limit_bytes = Some(48 << 20);
         spec.oom_score_adj = -800;
         spec.survives_oom_kills = survives_oom_kills;
@@ -39,10 +39,9 @@ fn an_oom_kill_takes_one_worker_or_the_whole_container() {
         record.status
     };
 
-    assert_eq!(run("service", true), Exit::Code(0));
-    if !world.runtime.host().layout.is_hybrid() {
-        assert_eq!(run("job", false), Exit::Signal(libc::SIGKILL));
-    }
+    assert_eq!(run("service", "tail /dev/zero | cat", true), Exit::Code(0));
+    assert_eq!(run("job", "tail /dev/zero | cat", false), Exit::Signal(libc::SIGKILL));
+    assert_eq!(run("task", "sleep 0.3; tail /dev/zero; sleep 9999", false), Exit::Signal(libc::SIGKILL));
 }
 
 #[test]

@@ -417,7 +417,7 @@ fn k25_neighbours_of_a_fork_bomb_keep_running() {
     for (mut keeper, id) in keepers.into_iter().zip(["bomb", "eater", "shm"]) {
         let sent = keeper.send(&runtime::protocol::Command::Kill { grace_ms: Some(0), why: None });
         let record = keeper.wait_exit().unwrap_or_else(|error| panic!("{id}: {error}"));
-        // On cgroup v2 an OOM kill ends the whole container.
+        // An OOM kill takes the whole container.
         assert!(sent.is_ok() || (id == "eater" && record.oom_kills > 0), "{id}: {record:?}");
         while keeper.report().is_ok() {}
     }

@@ -30,6 +30,7 @@ use crate::setup::RunningContainer;
 use crate::spec::{ContainerSpec, Controller, Limits};
 
 mod commands;
+mod group_kill;
 mod pause;
 mod start;
 
@@ -43,6 +44,7 @@ enum Wake {
     Output(usize),
     Session(usize),
     Check,
+    Oom,
     Caller(Source),
 }
 
@@ -64,6 +66,8 @@ pub(crate) struct EventLoop<'a> {
     container: Option<RunningContainer>,
     sessions: Sessions,
     checks: Checks,
+    survives_oom_kills: bool,
+    group_kill: group_kill::GroupKill,
     pause: Option<pause::Pause>,
     /// The length of all earlier pauses.
     time_paused: Duration,
@@ -131,6 +135,8 @@ impl<'a> EventLoop<'a> {
             limits: spec.limits.clone(),
             controllers: spec.isolation.controllers.clone(),
             own_init: spec.own_init,
+            survives_oom_kills: spec.survives_oom_kills,
+            group_kill: group_kill::GroupKill::default(),
             pending: Some(spec),
             container: None,
             sessions: Sessions::default(),
@@ -165,6 +171,7 @@ impl<'a> EventLoop<'a> {
                     Wake::Signals => self.read_signals(),
                     Wake::Output(source_index) => self.outputs.pump(source_index),
                     Wake::Session(source_index) => self.sessions.handle_events(source_index),
+                    Wake::Oom => self.on_oom_event(),
                     // These are handled below.
                     Wake::Start | Wake::Check => {}
                     Wake::Caller(Source::Listener) => self.clients.accept(),
@@ -184,7 +191,9 @@ impl<'a> EventLoop<'a> {
             if let Some(steps) = self.delayed_steps.take_if(|_| self.begin.elapsed() >= SETUP_DELAY) {
                 steps();
                 self.count_pressure();
+                self.watch_oom_events();
             }
+            self.check_group_kill();
 
             // Last, as sending reports may reveal that a caller has disconnected.
             self.clients.drop_broken();
@@ -211,6 +220,9 @@ impl<'a> EventLoop<'a> {
         }
 
         watch(Wake::Signals, self.signals.as_fd(), PollFlags::IN);
+        if let Some(events) = &self.group_kill.events {
+            watch(Wake::Oom, events.as_fd(), PollFlags::IN);
+        }
         for (index, pipe) in self.outputs.sources() {
             watch(Wake::Output(index), pipe, PollFlags::IN);
         }
@@ -241,6 +253,7 @@ impl<'a> EventLoop<'a> {
         // All are times since the start of the loop. The checks' clock skips pauses, so these are added back.
         let timers = [
             self.lifecycle.wake_at(),
+            self.group_kill.wake_at(now),
             self.delayed_steps.is_some().then_some(SETUP_DELAY),
             self.sessions.cleanup_pause().map(|pause| now + pause),
             match self.pause {
@@ -506,6 +519,8 @@ impl<'a> EventLoop<'a> {
         });
         let (started_at_ms, started) = self.started_at;
         let duration = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+        // The rest of a pipeline may finish before the keeper can kill it.
+        let status = if self.is_incomplete() { Exit::Signal(libc::SIGKILL) } else { status };
         ContainerOutcome::Exited(ExitRecord {
             status,
             oom_kills,
