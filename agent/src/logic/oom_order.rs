@@ -16,7 +16,7 @@ const MB: u64 = 1 << 20;
 const MAX_MARGIN: u64 = 512 * MB;
 /// How far the current growth is extrapolated.
 const FORECAST: Duration = Duration::from_secs(1);
-/// How long a pick outlasts the shortage. A killed worker makes room only until it is replaced.
+/// How long a pick outlasts the shortage, while half of the limit is used. A killed worker makes room only until it is replaced.
 const PICK_TIME: Duration = Duration::from_secs(3);
 /// Longest time between two rankings during a shortage.
 const RANKING_INTERVAL: Duration = Duration::from_secs(1);
@@ -112,8 +112,11 @@ impl<Id: Ord + Clone> OomOrder<Id> {
             let blames = self.usages.iter().filter_map(|(id, usage)| Some((usage.blame(sample)?, id)));
             self.victim = blames.max().map(|(_, id)| (id.clone(), sample.at));
         }
-        self.victim
-            .take_if(|(id, at)| sample.at.saturating_sub(*at) >= PICK_TIME || !self.usages.contains_key(id));
+
+        let is_over = !is_short && sample.used < sample.limit / 2;
+        self.victim.take_if(|(id, at)| {
+            is_over || sample.at.saturating_sub(*at) >= PICK_TIME || !self.usages.contains_key(id)
+        });
         true
     }
 
@@ -234,6 +237,15 @@ mod tests {
 
         assert_eq!(host.set("pool", Some(128), 400), Some("pool"));
         assert_eq!([host.tick(), host.tick()], [Some("pool"), None]);
+    }
+
+    #[test]
+    fn a_pick_ends_at_once_with_a_spike() {
+        let mut host = Host::new(800);
+        host.grow("db", Some(128), 200);
+
+        assert_eq!(host.set("db", Some(128), 750), Some("db"));
+        assert_eq!(host.set("db", Some(128), 200), None);
     }
 
     #[test]
