@@ -76,13 +76,13 @@ impl TeamLimit {
         measured.sort_by_key(|(item, _)| {
             item.finished.as_ref().map(|finished| (finished.since, finished.modified))
         });
-        let contents = describe_contents(&measured);
+        let quota = guard.quota(&self.team);
+        let contents = describe_contents(&measured, quota.used_elsewhere);
         let items: Vec<_> =
             measured.into_iter().map(|(item, size)| self.charge(item, size.charged)).collect();
         self.has_running = items.iter().any(|item| !item.writers.is_empty());
         self.empty_walks = if items.is_empty() { self.empty_walks + 1 } else { 0 };
 
-        let quota = guard.quota(&self.team);
         self.quota = quota.limit;
         let guarded_space = if guard.min_free.is_off() { None } else { self.space };
         let mut verdict = self.budget.judge(&items, quota, guarded_space);
@@ -140,25 +140,25 @@ impl TeamLimit {
     }
 }
 
-/// The clauses that explain a team's usage: its number of files if that dominates, and what has over a third.
-fn describe_contents(measured: &[(Item, Size)]) -> String {
-    let charged: u64 = measured.iter().map(|(_, size)| size.charged).sum();
+/// The clauses that explain a team's usage: its number of files if that dominates, and what has over a tenth of it.
+fn describe_contents(measured: &[(Item, Size)], used_elsewhere: u64) -> String {
+    let used = used_elsewhere + measured.iter().map(|(_, size)| size.charged).sum::<u64>();
     let files: u64 =
         measured.iter().flat_map(|(_, size)| size.by_device.values()).map(|content| content.inodes).sum();
 
     let mut clauses = Vec::new();
-    if files * INODE_BYTES > charged / 2 {
+    if files * INODE_BYTES > used / 2 {
         clauses
             .push(format!("; its {files} files here count as at least {} each", format_bytes(INODE_BYTES)));
     }
-    for (item, _) in measured.iter().filter(|(_, size)| size.charged > charged / 3) {
-        match &item.purpose {
-            Purpose::NamedVolume(name) => clauses.push(format!("; much is in the volume {name}")),
-            Purpose::KeptRoot(command) => {
-                clauses.push(format!("; much is in the files of {}, which {command} discards", item.holder));
-            }
-            _ => {}
-        }
+    for (item, size) in measured.iter().filter(|(_, size)| size.charged > used / 10) {
+        let place = match &item.purpose {
+            Purpose::NamedVolume(name) => format!("the volume {name}"),
+            Purpose::KeptRoot(command) => format!("the files of {}, which {command} discards", item.holder),
+            Purpose::Sandbox => format!("the sandbox and logs of {}", item.holder),
+            Purpose::PersistentVolume | Purpose::ProjectPath | Purpose::Storage => continue,
+        };
+        clauses.push(format!("; {} are in {place}", format_bytes(rounded(size.charged))));
     }
     clauses.concat()
 }

@@ -22,10 +22,10 @@ use crate::service::named_volumes::NamedVolumes;
 const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 
 /// What to do about a team that exceeds its limit.
-pub(crate) const DISK_REMEDY: &str = "delete files with `tepui run --user=root --ulimit=fsize=0 -v VOLUME:/data \
-    IMAGE rm /data/FILE`, or \
-    whole volumes with `tepui volume delete` and `tepui volume purge`, or a service's own files with \
-    `tepui compose -p STACK up -d --force_recreate SERVICE`, or have an admin add quota or disk space";
+pub(crate) const DISK_REMEDY: &str = "delete files with `tepui run --user=root --mem=32 --ulimit=fsize=0 \
+    -v VOLUME:/data IMAGE rm /data/FILE`, or whole volumes with `tepui volume delete` and `tepui volume purge`, \
+    or a service's own files with `tepui compose -p STACK up -d --force_recreate SERVICE`, \
+    or have an admin add quota or disk space";
 
 #[derive(Default)]
 pub(super) struct Team {
