@@ -14,7 +14,9 @@ use serde_json::json;
 
 use super::Refusal;
 use super::admission::check_policy;
-use super::json::{addresses, dns_names, mark_lost_addresses, running_instances, stopped_hosts, vip_ports};
+use super::json::{
+    addresses, dns_names, mark_lost_addresses, running_instances, stopped_hosts, vip_ports, wanted_services,
+};
 use super::server::{Api, ApiRequest, ok};
 use crate::logic::{PathId, View};
 
@@ -59,10 +61,15 @@ impl Api {
     }
 
     /// `GET /overview/addresses?id=/web`, of apps and pods. With `stopped=GROUP`, gateways get the host names of the apps
-    /// without instances. With `default_route=PATH`, commands get an [`IngressInfo`].
+    /// without instances, and with `wanted` the services that hold their routes. With `default_route=PATH`, commands
+    /// get an [`IngressInfo`].
     pub(super) async fn addresses(&self, request: &ApiRequest) -> Result<Response, Refusal> {
         if let Some(group) = request.parameters.get("stopped") {
             return Ok(ok(&json!(stopped_hosts(&request.view(), group))));
+        }
+
+        if request.parameters.get("wanted").is_some() {
+            return Ok(ok(&json!(wanted_services(&request.view()))));
         }
 
         if let Some(path) = request.parameters.get("default_route") {

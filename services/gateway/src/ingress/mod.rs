@@ -40,6 +40,7 @@ mod stopped;
 mod tcp;
 #[cfg(test)]
 mod tests;
+mod wanted;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -67,7 +68,7 @@ use default_route::DefaultRouter;
 use handler::{Counters, Handler};
 use middlewares::Middlewares;
 use outcomes::{AccessLog, Monitor, Outcomes};
-use routes::{RoutingTable, TableBuilder};
+use routes::{Hold, RoutingTable, TableBuilder, Wanted};
 use servers::{Generation, Servers};
 use stopped::StoppedHosts;
 use tcp::TcpPorts;
@@ -84,6 +85,7 @@ pub(crate) use problems::report_lost_master;
 pub(crate) use route_check::RouteChecker;
 pub use settings::{IngressSettings, check_dns_hook};
 pub(crate) use stopped::MarathonAddress;
+pub(crate) use wanted::HoldSources;
 
 /// Descriptions of [`IngressMetrics`].
 pub(crate) const METRICS: &Descriptions = &[
@@ -182,6 +184,7 @@ impl Ingress {
         proxy: ReverseProxy,
         relay: Option<ChallengeRelay>,
         directory: watch::Receiver<Directory>,
+        hold_sources: HoldSources,
     ) -> Result<Ingress, IngressError> {
         let is_restart = sockets::has_inherited();
         let http = settings.http_port.map(|port| open("ingress_http_port", settings.ip, port)).transpose()?;
@@ -208,7 +211,8 @@ impl Ingress {
         builder.own_listeners = ports
             .flat_map(|port| local_addresses.iter().map(move |ip| SocketAddr::from((*ip, port))))
             .collect();
-        parts.spawn(follow_directory(directory, builder, tables));
+        let (wanted, holds) = start_holds(hold_sources, &mut builder, &mut parts);
+        parts.spawn(follow_directory(directory, wanted, builder, tables, holds));
 
         let addresses = [&http, &https].map(|port| port.as_ref().map(|(_, address)| *address));
         let counters = Arc::new(Counters::default());
@@ -388,14 +392,38 @@ fn start_tls(
     Ok(Tls { server, challenges, console, store })
 }
 
+/// Restores the saved holds, and starts the tasks that poll Marathon and save them.
+fn start_holds(
+    sources: HoldSources,
+    builder: &mut TableBuilder,
+    parts: &mut JoinSet<()>,
+) -> (watch::Receiver<Wanted>, watch::Sender<Vec<Hold>>) {
+    let saved = sources.file.as_deref().map(wanted::load).unwrap_or_default();
+    builder.restore(&saved, Instant::now());
+    let holds = watch::Sender::new(saved);
+    if let Some(file) = sources.file {
+        parts.spawn(wanted::keep_saved(file, holds.subscribe()));
+    }
+
+    let (sender, receiver) = watch::channel(Wanted::Unknown);
+    match sources.marathon {
+        Some((client, marathon)) => _ = parts.spawn(wanted::follow(client, marathon, sender)),
+        None => _ = sender.send_replace(Wanted::Unavailable),
+    }
+    (receiver, holds)
+}
+
 /// Rebuilds the routing table after each change in the cluster.
 async fn follow_directory(
     mut directory: watch::Receiver<Directory>,
+    mut wanted: watch::Receiver<Wanted>,
     mut builder: TableBuilder,
     tables: watch::Sender<Arc<RoutingTable>>,
+    holds: watch::Sender<Vec<Hold>>,
 ) {
     loop {
         let current = directory.borrow_and_update().clone();
+        builder.set_wanted(&wanted.borrow_and_update());
         if current.is_known() {
             let started = Instant::now();
             // In a large cluster this takes a while, so it runs on a thread of its own.
@@ -409,6 +437,9 @@ async fn follow_directory(
             if let Some(table) = table {
                 serving::problems::set("ingress routes", builder.problems.clone());
                 tables.send_replace(Arc::new(table));
+                if *holds.borrow() != builder.holds {
+                    holds.send_replace(builder.holds.clone());
+                }
             }
 
             // Pause in proportion to the build time, which limits the share of a CPU that rebuilding takes.
@@ -421,6 +452,7 @@ async fn follow_directory(
                     return;
                 }
             }
+            Ok(()) = wanted.changed() => {}
             () = tokio::time::sleep(REBUILD_INTERVAL) => {}
         }
     }

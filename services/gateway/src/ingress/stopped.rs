@@ -17,7 +17,7 @@ use super::labels::HostPattern;
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// Pause after Marathon has refused the gateway's credentials, which it writes to its audit log.
-const REFUSAL_PAUSE: Duration = Duration::from_secs(600);
+pub(super) const REFUSAL_PAUSE: Duration = Duration::from_secs(600);
 
 /// Where Marathon is.
 #[derive(Debug)]

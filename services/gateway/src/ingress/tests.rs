@@ -106,6 +106,7 @@ impl Cluster {
             ReverseProxy::new(ProxySettings { trusted_proxies, ..ProxySettings::default() }),
             None,
             receiver,
+            HoldSources::default(),
         )
         .unwrap();
         Cluster { state, directory, ingress }

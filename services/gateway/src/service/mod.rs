@@ -23,7 +23,7 @@ use tokio::sync::oneshot;
 
 use crate::config::Config;
 use crate::ingress::{
-    ChallengeRelay, Ingress, IngressError, MarathonAddress, NameSources, report_lost_master,
+    ChallengeRelay, HoldSources, Ingress, IngressError, MarathonAddress, NameSources, report_lost_master,
 };
 use crate::metrics::Metrics;
 use crate::operators::{Operators, Parts};
@@ -121,7 +121,8 @@ impl Gateway {
         if let Some(settings) = config.ingress.take() {
             proxies.push(("apps", apps.clone()));
             let group = settings.group.clone();
-            let started = Ingress::start(settings, apps, relay.clone(), directory.directory())?;
+            let holds = hold_sources(&config);
+            let started = Ingress::start(settings, apps, relay.clone(), directory.directory(), holds)?;
             follow_names(&config, &started, group, relay.as_ref(), &mut watched_files);
             if let Some(ChallengeRelay { client, leader }) = relay.clone() {
                 watched_files.spawn(started.listeners.clone().announce(client, leader, grants.clone()));
@@ -261,6 +262,13 @@ fn follow_names(
             file: config.state_file.as_ref().map(|file| file.with_added_extension("reserved")),
         };
         tasks.spawn(sources.follow(ingress.default_router.clone()));
+    }
+}
+
+fn hold_sources(config: &Config) -> HoldSources {
+    HoldSources {
+        marathon: marathon_address(config).map(|address| (config.client.clone(), address)),
+        file: config.state_file.as_ref().map(|file| file.with_added_extension("holds")),
     }
 }
 

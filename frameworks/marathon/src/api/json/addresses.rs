@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use model::TaskState;
 use model::overview::VirtualAddresses;
+use model::services::STACK_LABEL;
 use model::virtual_addresses::{self, DOMAIN, VirtualName, VirtualPort};
 use routing::dns_labels::{ALIASES_LABEL, LabelRule, alias_names};
 use routing::labels::{Exposure, Exposures, HostPattern, RouteAddress};
@@ -155,6 +156,24 @@ pub fn stopped_hosts(view: &View, group: &str) -> BTreeSet<String> {
         }
     }
     hosts
+}
+
+/// The paths of the stacks' services that have routing labels and are meant to run. Gateways keep their routes for them.
+pub fn wanted_services(view: &View) -> Vec<&str> {
+    let mut paths = Vec::new();
+    for (id, _, goal) in view.run_specs_below(&PathId::root()) {
+        let containers = goal.spec.pod.iter().flat_map(|pod| &pod.containers);
+        let mut labels = containers.map(|container| &container.labels).chain([&goal.spec.labels]);
+        if goal.spec.labels.contains_key(STACK_LABEL)
+            && goal.count.number() != Some(0)
+            && labels.any(|labels| {
+                routing::labels::has_any(labels) || routing::default_route::is_requested(labels)
+            })
+        {
+            paths.push(id.as_str());
+        }
+    }
+    paths
 }
 
 /// The DNS names that resolve to an app's instances, beginning with the one that has its path.

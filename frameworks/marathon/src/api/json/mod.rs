@@ -18,7 +18,7 @@ mod route_conflicts;
 mod stats;
 mod tasks;
 
-pub use addresses::{addresses, dns_names, running_instances, stopped_hosts, vip_ports};
+pub use addresses::{addresses, dns_names, running_instances, stopped_hosts, vip_ports, wanted_services};
 pub use apps::Embed;
 pub(super) use changes::goal_changes;
 pub(super) use deployments::steps_json;

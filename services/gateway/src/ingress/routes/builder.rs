@@ -6,21 +6,23 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use discovery::{Directory, DiscoveryPort, Task, TaskKey};
+use discovery::{Directory, Task, TaskKey};
 use model::FrameworkId;
 use model::endpoints::{EndpointStatus, serving_status};
 use model::limits::Usage;
 use model::resources::Ranges;
 use model::services::STACK_LABEL;
-use routing::claims::{CREATED_LABEL, Claim as Name, Kind, Standing, TaskClaims};
+use routing::claims::{Claim as Name, Kind, Standing, TaskClaims};
 use routing::default_route::{self, DefaultRoutes};
 use security::access::PATH_LABEL;
 use serving::problems::{Problem, ProblemKind, ProblemList};
 
-use super::claims::{AppClaims, Claim, Claims, Place};
+use super::claims::{AppClaims, Claim, Claimant, Claims, Place};
+use super::holds::{Hold, Labels, Wanted, created, service_path, stop_command};
+use super::ports::{fixed_address, port_index};
 use super::{RoutingTable, Workload};
 use crate::ingress::instances::Instance;
-use crate::ingress::labels::{self, EntryPoints, Exposure, Exposures, PortChoice, RouteOptions, TaskPort};
+use crate::ingress::labels::{self, EntryPoints, Exposure, Exposures, PortChoice, RouteOptions};
 use crate::ingress::outcomes::Outcomes;
 
 /// How long an app without tasks keeps its routes, which answer 503, in case it starts again.
@@ -40,8 +42,14 @@ struct AppId {
 /// An app's state between builds.
 #[derive(Debug)]
 struct App {
-    /// Apps with lower numbers were there earlier.
+    /// Apps with lower numbers were there earlier. It is 0 until the app's first build.
     number: u64,
+    /// See [`Claimant::seniority`].
+    seniority: u64,
+    /// The creation time that goes with the seniority. It restores the order after a restart.
+    since: Option<String>,
+    /// The paths of the services for which it [holds](super::holds) its routes. Only a deployment group has several.
+    holders: BTreeSet<String>,
     /// The labels of its tasks, oldest first. During an update, old and new tasks have different ones.
     versions: Vec<Version>,
     last_seen: Instant,
@@ -63,16 +71,16 @@ struct Version {
 
 impl Version {
     /// Reads the labels of a task of `workload`.
-    fn read(task: &Task, group: &str, allowed_ports: &Ranges, workload: &Workload) -> Version {
-        let mut exposures = labels::read(&task.labels, group);
+    fn read(task_labels: &Labels, group: &str, allowed_ports: &Ranges, workload: &Workload) -> Version {
+        let mut exposures = labels::read(task_labels, group);
         let mut problems = remove_forbidden_ports(&mut exposures, allowed_ports, workload);
         for problem in &exposures.problems {
             let cause = format!("a route is closed: {problem}");
             problems.push(workload.problem(ProblemKind::RouteClosed, cause, "correct the label"));
         }
 
-        let standing = Standing::read(&task.labels);
-        let mut owned = TaskClaims::at_gateway(&task.labels).into_all();
+        let standing = Standing::read(task_labels);
+        let mut owned = TaskClaims::at_gateway(task_labels).into_all();
         owned.retain(|name| standing.owns(name));
         exposures.tcp.retain(|exposure| owned.contains(&Name::port(exposure.listen)));
         for name in &standing.unowned {
@@ -80,7 +88,7 @@ impl Version {
             problems.push(workload.problem(ProblemKind::RouteClosed, cause, "see `tepui claim list`"));
         }
 
-        let DefaultRoutes { indexes: mut defaults, problem } = DefaultRoutes::read(&task.labels);
+        let DefaultRoutes { indexes: mut defaults, problem } = DefaultRoutes::read(task_labels);
         if let Some(problem) = problem {
             let cause = format!("a label has no effect: {problem}");
             problems.push(workload.problem(ProblemKind::RouteClosed, cause, "correct the label"));
@@ -89,7 +97,7 @@ impl Version {
             defaults.clear();
         }
 
-        Version { labels: task.labels.clone(), exposures, defaults, owned, problems }
+        Version { labels: task_labels.clone(), exposures, defaults, owned, problems }
     }
 }
 
@@ -108,6 +116,9 @@ pub(in crate::ingress) struct TableBuilder {
     pub(in crate::ingress) outcomes: Outcomes,
     apps: BTreeMap<AppId, App>,
     next_number: u64,
+    wanted: Wanted,
+    /// The holds of the last table.
+    pub(in crate::ingress) holds: Vec<Hold>,
     instances: BTreeMap<(TaskKey, SocketAddr), Arc<Instance>>,
     /// The problems of the last table.
     pub(in crate::ingress) problems: Vec<Problem>,
@@ -118,6 +129,23 @@ pub(in crate::ingress) struct TableBuilder {
 impl TableBuilder {
     pub(in crate::ingress) fn new(group: String) -> TableBuilder {
         TableBuilder { group, ..TableBuilder::default() }
+    }
+
+    /// Adds the apps that held their routes before a restart.
+    pub(in crate::ingress) fn restore(&mut self, holds: &[Hold], now: Instant) {
+        for Hold { framework, name, since, holders, labels } in holds.iter().cloned() {
+            let mut app = App { since, holders, ..App::new(&name, &labels, now) };
+            app.versions.push(Version::read(&labels, &self.group, &self.allowed_ports, &app.workload));
+            let team = Standing::read(&labels).team;
+            self.apps.insert(AppId { framework: framework.as_str().into(), name, team }, app);
+        }
+    }
+
+    pub(in crate::ingress) fn set_wanted(&mut self, wanted: &Wanted) {
+        if self.wanted != *wanted {
+            self.wanted = wanted.clone();
+            self.last_hash = None;
+        }
     }
 
     /// Builds a table, or returns `None` if nothing has changed.
@@ -131,28 +159,72 @@ impl TableBuilder {
             } else if app.absent_since.is_none() {
                 app.absent_since = Some(now);
             }
-            now.duration_since(app.last_seen) < ABSENCE
+            !app.holders.is_empty() || now.duration_since(app.last_seen) < ABSENCE
         });
         // Nothing has changed if the tasks hash the same and no absent app has expired.
         if self.last_hash.replace(hash) == Some(hash) && self.apps.len() == apps {
             return None;
         }
         self.update_apps(&tasks, now);
+        self.update_holders(&tasks);
+        self.number_new_apps();
+        self.share_seniority();
+        self.holds = self.apps.iter().filter_map(|(id, app)| app.hold(id)).collect();
         Some(self.table(&tasks, directory))
+    }
+
+    /// A service holds the routes of its latest tasks, until it is stopped or removed.
+    fn update_holders(&mut self, tasks: &BTreeMap<AppId, Tasks<'_>>) {
+        let running: BTreeSet<&String> =
+            tasks.values().flatten().filter_map(|(_, task)| service_path(&task.labels)).collect();
+        for (id, app) in &mut self.apps {
+            // A service becomes another app when it joins or leaves a deployment group.
+            app.holders.retain(|path| !running.contains(path));
+            let own_tasks = tasks.get(id).into_iter().flatten();
+            app.holders.extend(own_tasks.filter_map(|(_, task)| service_path(&task.labels)).cloned());
+            app.holders.retain(|path| self.wanted.allows_hold(path));
+        }
+    }
+
+    fn number_new_apps(&mut self) {
+        let mut new_apps: Vec<&mut App> = self.apps.values_mut().filter(|app| app.number == 0).collect();
+        new_apps
+            .sort_by_cached_key(|app| (app.since.clone(), app.oldest_labels().and_then(created).cloned()));
+        for app in new_apps {
+            self.next_number += 1;
+            app.number = self.next_number;
+            app.seniority = self.next_number;
+        }
+    }
+
+    /// Gives the apps of a stack that share a route the seniority of the oldest. So the route stays in the stack when
+    /// it passes to a renamed service, a deployment group or a maintenance page.
+    fn share_seniority(&mut self) {
+        let mut oldest = BTreeMap::new();
+        for app in self.apps.values() {
+            for route in app.stack_routes() {
+                let age = (app.seniority, app.since.clone());
+                let known = oldest.entry(route).or_insert_with(|| age.clone());
+                *known = age.min(known.clone());
+            }
+        }
+
+        for app in self.apps.values_mut() {
+            if let Some((seniority, since)) =
+                app.stack_routes().iter().filter_map(|route| oldest.get(route)).min()
+            {
+                app.seniority = *seniority;
+                app.since.clone_from(since);
+            }
+        }
     }
 
     /// Records the labels of all apps, and removes the absent ones that have lost a host name.
     fn update_apps(&mut self, tasks: &BTreeMap<AppId, Tasks<'_>>, now: Instant) {
-        // New apps are numbered in this order. The timestamps have a fixed width, so they sort as strings.
-        let mut oldest_first: Vec<_> = tasks.iter().collect();
-        oldest_first.sort_by_cached_key(|&(_, tasks)| {
-            tasks.iter().map(|(_, task)| task.labels.get(CREATED_LABEL)).min()
-        });
-
         let mut new_hosts = BTreeMap::new();
         let catch_all = Name::catch_all();
         let mut has_new_default_route = false;
-        for (id, tasks) in oldest_first {
+        for (id, tasks) in tasks {
             let gained = self.update_app(id, tasks, now);
             has_new_default_route |= gained.contains(&catch_all)
                 && tasks.iter().any(|(_, task)| default_route::is_requested(&task.labels));
@@ -203,8 +275,8 @@ impl TableBuilder {
                 *used_routes += routes;
             }
 
-            let app_claims = app.claims(tasks, directory, &self.own_listeners, &mut instances, &mut problems);
-            claims.add(&app.workload, app.number, app_claims);
+            let app_claims = app.claims(tasks, directory, self, &mut instances, &mut problems);
+            claims.add(&app.claimant(), app_claims);
             let app_instances = std::mem::take(&mut instances.present);
             upstreams.push((app.workload.clone(), app_instances.values().cloned().collect()));
             self.instances.extend(app_instances);
@@ -229,23 +301,10 @@ impl TableBuilder {
     /// Records the labels of an app's tasks, and reads new ones. Returns the host names that it has gained.
     fn update_app(&mut self, id: &AppId, tasks: &[(&TaskKey, &Task)], now: Instant) -> Vec<Name> {
         let mut gained = Vec::new();
-        let app = self.apps.entry(id.clone()).or_insert_with(|| {
-            self.next_number += 1;
-            let label = |key: &str| tasks.first().and_then(|(_, task)| task.labels.get(key));
-            let path = label(PATH_LABEL).cloned();
-            let parent = path.as_deref().and_then(|path| path.rsplit_once('/')).map(|(parent, _)| parent);
-            // Anyone can set this label, so it counts only for the stack in which the app's path lies.
-            let stack = label(STACK_LABEL).map(|name| format!("/{name}"));
-            let stack = stack.filter(|stack| parent == Some(stack.as_str()));
-            let workload = Workload { name: id.name.clone(), path, stack };
-            App {
-                number: self.next_number,
-                versions: Vec::new(),
-                last_seen: now,
-                absent_since: None,
-                workload,
-            }
-        });
+        // A deployment group is counted under its oldest app, and not under a canary.
+        let labels = tasks.iter().map(|(_, task)| &task.labels);
+        let Some(oldest) = labels.min_by_key(|labels| created(labels)) else { return gained };
+        let app = self.apps.entry(id.clone()).or_insert_with(|| App::new(&id.name, oldest, now));
 
         app.versions.retain(|version| tasks.iter().any(|(_, task)| task.labels == version.labels));
         for (_, task) in tasks {
@@ -253,7 +312,7 @@ impl TableBuilder {
                 continue;
             }
 
-            let new = Version::read(task, &self.group, &self.allowed_ports, &app.workload);
+            let new = Version::read(&task.labels, &self.group, &self.allowed_ports, &app.workload);
             let is_gained = |name: &&Name| {
                 name.kind() == Kind::Host && !app.versions.iter().any(|version| version.owned.contains(name))
             };
@@ -323,6 +382,17 @@ fn serving(tasks: &[(&TaskKey, &Task)], directory: &Directory) -> Option<Endpoin
     serving_status(tasks.iter().map(|(_, task)| directory.endpoint(task).status))
 }
 
+/// Whether a task is being killed, or would be if its host answered.
+fn is_leaving(task: &Task, directory: &Directory, wanted: &Wanted) -> bool {
+    match directory.endpoint(task).status {
+        EndpointStatus::Draining => true,
+        EndpointStatus::Silent | EndpointStatus::Unreachable => {
+            service_path(&task.labels).is_some_and(|path| wanted.is_stopped(path))
+        }
+        _ => false,
+    }
+}
+
 /// The instances of the former table, and those of one app in the new one.
 struct InstanceTable {
     former: BTreeMap<(TaskKey, SocketAddr), Arc<Instance>>,
@@ -340,15 +410,69 @@ impl InstanceTable {
 }
 
 impl App {
+    /// An app without versions, from the labels of one of its tasks.
+    fn new(name: &str, labels: &Labels, now: Instant) -> App {
+        let path = labels.get(PATH_LABEL).cloned();
+        let parent = path.as_deref().and_then(|path| path.rsplit_once('/')).map(|(parent, _)| parent);
+        // Anyone can set this label, so it counts only for the stack in which the app's path lies.
+        let stack = labels.get(STACK_LABEL).map(|name| format!("/{name}"));
+        let stack = stack.filter(|stack| parent == Some(stack.as_str()));
+        App {
+            number: 0,
+            seniority: 0,
+            since: created(labels).cloned(),
+            holders: BTreeSet::new(),
+            versions: Vec::new(),
+            last_seen: now,
+            absent_since: None,
+            workload: Workload { name: name.to_owned(), path, stack },
+        }
+    }
+
+    /// The latest labels of its oldest service.
+    fn oldest_labels(&self) -> Option<&Labels> {
+        self.versions.iter().rev().map(|version| &version.labels).min_by_key(|labels| created(labels))
+    }
+
+    /// Its paths and ports, each with its stack; none outside of stacks.
+    fn stack_routes(&self) -> Vec<(String, Name)> {
+        let Some(stack) = &self.workload.stack else { return Vec::new() };
+        let names = self.versions.iter().flat_map(|version| &version.owned);
+        names.filter(|name| name.kind() != Kind::Host).map(|name| (stack.clone(), name.clone())).collect()
+    }
+
+    fn hold(&self, id: &AppId) -> Option<Hold> {
+        if self.holders.is_empty() {
+            return None;
+        }
+        Some(Hold {
+            framework: id.framework.to_string(),
+            name: id.name.clone(),
+            since: self.since.clone(),
+            holders: self.holders.clone(),
+            labels: self.oldest_labels()?.clone(),
+        })
+    }
+
+    fn claimant(&self) -> Claimant {
+        Claimant {
+            app: self.workload.clone(),
+            number: self.number,
+            seniority: self.seniority,
+            stop_command: self.workload.stack.as_ref().and_then(|stack| stop_command(stack, &self.holders)),
+        }
+    }
+
     /// The host paths and ports that the versions of this app claim, each with the instances that serve it.
     fn claims(
         &self,
         tasks: &[(&TaskKey, &Task)],
         directory: &Directory,
-        own_listeners: &BTreeSet<SocketAddr>,
+        builder: &TableBuilder,
         instances: &mut InstanceTable,
         problems: &mut Vec<Problem>,
     ) -> AppClaims {
+        let TableBuilder { own_listeners, wanted, .. } = builder;
         let mut claims = AppClaims::default();
         let serving = serving(tasks, directory);
         for (version_index, version) in self.versions.iter().enumerate() {
@@ -378,14 +502,13 @@ impl App {
                 found
             };
 
-            let has_tasks = version_tasks
-                .iter()
-                .any(|(_, task)| directory.endpoint(task).status != EndpointStatus::Draining);
+            let has_tasks = version_tasks.iter().any(|(_, task)| !is_leaving(task, directory, wanted));
             let claim = |options: &RouteOptions, weight, instances| Claim {
                 options: Arc::new(options.clone()),
                 weight,
                 is_fallback: false,
                 has_tasks,
+                is_held: !self.holders.is_empty(),
                 absent_since: self.absent_since,
                 instances,
             };
@@ -443,49 +566,4 @@ fn add_paths(
             }
         }
     }
-}
-
-/// Traefik: on the host's network, the port in the label is used as it is. It need not be allocated to the task: a
-/// policy that allows this network lets the task reach all ports of the host anyway.
-fn fixed_address(directory: &Directory, task: &Task, port: &PortChoice) -> Option<SocketAddr> {
-    let PortChoice::Number(number) = port else { return None };
-    let host = directory.endpoint(task).host;
-    // The address alone proves nothing, since a custom executor may report any.
-    (task.requests_host_network && task.addresses.netinfo.contains(&host))
-        .then(|| SocketAddr::new(host, *number))
-}
-
-/// Position of a port among those of the task, for [`Task::endpoint`].
-fn port_index(task: &Task, port: &PortChoice) -> Option<usize> {
-    let ports = task.discovery.as_ref().map(|discovery| discovery.ports.as_slice()).unwrap_or_default();
-    if ports.is_empty() {
-        let mut numbers = task.host_ports.numbers();
-        return match port {
-            PortChoice::Index(index) => Some(*index),
-            PortChoice::Number(number) => numbers.position(|other| other == u64::from(*number)).or(Some(0)),
-            PortChoice::Name(_) | PortChoice::None => None,
-        };
-    }
-    let positions = first_protocols(ports);
-    let defined = positions.iter().map(|position| &ports[*position]).map(|port| TaskPort {
-        name: &port.name,
-        number: port.number,
-        container: port.labels.get("container-port").and_then(|number| number.parse().ok()),
-    });
-    let position = port.position(&defined.collect::<Vec<_>>())?;
-    Some(positions[position])
-}
-
-/// Positions of the ports in the app's definition. A port with both TCP and UDP is listed twice, and counts
-/// once.
-fn first_protocols(ports: &[DiscoveryPort]) -> Vec<usize> {
-    let is_other_protocol = |index: usize| {
-        let (Some(port), Some(previous)) =
-            (ports.get(index), index.checked_sub(1).and_then(|previous| ports.get(previous)))
-        else {
-            return false;
-        };
-        (port.number, &port.name) == (previous.number, &previous.name) && port.protocol != previous.protocol
-    };
-    (0..ports.len()).filter(|index| !is_other_protocol(*index)).collect()
 }

@@ -43,6 +43,8 @@ pub(super) struct Claim {
     pub(super) is_fallback: bool,
     /// Whether the app has any task that isn't being killed, healthy or not.
     pub(super) has_tasks: bool,
+    /// Whether a stack keeps the place even without tasks.
+    pub(super) is_held: bool,
     /// Since when the app has had no task at all.
     pub(super) absent_since: Option<Instant>,
     pub(super) instances: Vec<Arc<Instance>>,
@@ -77,12 +79,31 @@ impl AppClaims {
     }
 }
 
+/// An app as a party to conflicts.
+#[derive(Clone)]
+pub(super) struct Claimant {
+    pub(super) app: Workload,
+    /// Apps with lower numbers are older.
+    pub(super) number: u64,
+    /// The lowest number of the apps of its stack with which it has shared a route.
+    pub(super) seniority: u64,
+    /// The command that makes it give up the routes that it holds.
+    pub(super) stop_command: Option<String>,
+}
+
 /// The current winner of a place.
 struct Owner {
-    app: Workload,
-    /// Apps with lower numbers are older.
-    number: u64,
+    claimant: Claimant,
     claim: Claim,
+}
+
+impl Owner {
+    /// The greatest wins. Services of one stack have the same seniority, so they stand in for each other.
+    fn rank(&self) -> impl Ord + use<> {
+        let Claim { has_tasks, is_held, weight, .. } = self.claim;
+        let Claimant { seniority, number, .. } = self.claimant;
+        (has_tasks || is_held, weight, Reverse(seniority), has_tasks, Reverse(number))
+    }
 }
 
 /// The claims of all apps.
@@ -94,13 +115,13 @@ pub(super) struct Claims {
 }
 
 impl Claims {
-    /// Adds an app's claims. The larger weight wins, then the older app. Apps without tasks come last.
-    pub(super) fn add(&mut self, app: &Workload, number: u64, claims: AppClaims) {
+    /// Adds an app's claims. The larger weight wins, then the older app. Apps without tasks come last, unless
+    /// they hold their routes.
+    pub(super) fn add(&mut self, claimant: &Claimant, claims: AppClaims) {
         for (place, (_, claim)) in claims.0 {
-            let mut owner = Owner { app: app.clone(), number, claim };
+            let mut owner = Owner { claimant: claimant.clone(), claim };
             if let Some(current) = self.owners.get_mut(&place) {
-                let rank = |owner: &Owner| (owner.claim.has_tasks, owner.claim.weight, Reverse(owner.number));
-                if rank(&owner) > rank(current) {
+                if owner.rank() > current.rank() {
                     std::mem::swap(&mut owner, current);
                 }
 
@@ -112,12 +133,16 @@ impl Claims {
                     let cause = format!(
                         "{place} belongs to app '{}', which is older or has a larger weight, so app '{}' gets no \
                          requests for it",
-                        current.app.name, owner.app.name
+                        current.claimant.app.name, owner.claimant.app.name
                     );
-                    self.conflicts.push(owner.app.problem(
+                    let remedy = match &current.claimant.stop_command {
+                        Some(command) => format!("change its labels, or pass the route on with `{command}`"),
+                        None => "change its labels".to_owned(),
+                    };
+                    self.conflicts.push(owner.claimant.app.problem(
                         ProblemKind::RouteConflict,
                         cause,
-                        "change its labels",
+                        &remedy,
                     ));
                 }
             } else {
@@ -129,7 +154,7 @@ impl Claims {
     /// Makes the table of all apps that got what they claimed.
     pub(super) fn into_table(self, outcomes: &Outcomes) -> RoutingTable {
         let mut table = RoutingTable { is_known: true, ..RoutingTable::default() };
-        for (place, Owner { app, claim, .. }) in self.owners {
+        for (place, Owner { claimant: Claimant { app, .. }, claim }) in self.owners {
             let instances = Instances::new(claim.instances);
             let counters = if claim.options.is_tcp { Arc::default() } else { outcomes.counters(&app) };
             let route = Arc::new(Route {

@@ -3,6 +3,8 @@
 
 mod builder;
 mod claims;
+mod holds;
+mod ports;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -17,6 +19,7 @@ use super::labels::{HostPattern, PathPattern, RouteAddress, RouteOptions};
 use super::outcomes::AppCounters;
 
 pub(super) use builder::TableBuilder;
+pub(super) use holds::{Hold, Wanted};
 
 #[derive(Debug, Default)]
 pub(super) struct RoutingTable {
@@ -210,5 +213,7 @@ fn host_name(host: &str) -> Cow<'_, str> {
     }
 }
 
+#[cfg(test)]
+mod hold_tests;
 #[cfg(test)]
 mod tests;

@@ -9,14 +9,14 @@ use model::resources::Ranges;
 use super::*;
 
 /// A cluster with one agent, and the tables made from it.
-struct Cluster {
+pub(super) struct Cluster {
     state: State,
-    builder: TableBuilder,
-    table: RoutingTable,
-    now: Instant,
+    pub(super) builder: TableBuilder,
+    pub(super) table: RoutingTable,
+    pub(super) now: Instant,
 }
 
-fn task(name: &str, port: u16, labels: &[(&str, &str)]) -> Task {
+pub(super) fn task(name: &str, port: u16, labels: &[(&str, &str)]) -> Task {
     let ports =
         [port, port + 1].map(|number| DiscoveryPort { number, is_on_host: true, ..DiscoveryPort::default() });
     let labels = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
@@ -35,12 +35,12 @@ fn task(name: &str, port: u16, labels: &[(&str, &str)]) -> Task {
     }
 }
 
-fn key(task: &str) -> TaskKey {
+pub(super) fn key(task: &str) -> TaskKey {
     ("F".into(), task.into())
 }
 
 impl Cluster {
-    fn new() -> Cluster {
+    pub(super) fn new() -> Cluster {
         let agent = ("A".into(), Agent { address: "10.0.0.1:5051".parse().unwrap() });
         let snapshot = Snapshot { agents: vec![agent], ..Snapshot::default() };
         let mut state = State::default();
@@ -50,21 +50,21 @@ impl Cluster {
         Cluster { state, builder, table: RoutingTable::default(), now: Instant::now() }
     }
 
-    fn step(&mut self, event: Event) {
+    pub(super) fn step(&mut self, event: Event) {
         self.state.step(model::Instant::ZERO, event);
     }
 
-    fn update(&mut self, task: &str, state: model::TaskState, is_healthy: Option<bool>) {
+    pub(super) fn update(&mut self, task: &str, state: model::TaskState, is_healthy: Option<bool>) {
         self.step(Event::TaskUpdated { task: key(task), state, addresses: None, is_healthy });
         self.build();
     }
 
-    fn add(&mut self, id: &str, task: Task) {
+    pub(super) fn add(&mut self, id: &str, task: Task) {
         self.step(Event::TaskAdded(key(id), task));
         self.build();
     }
 
-    fn build(&mut self) {
+    pub(super) fn build(&mut self) {
         if let Some(table) = self.builder.build(self.state.directory(), self.now) {
             self.table = table;
         }
@@ -76,7 +76,7 @@ impl Cluster {
     }
 
     /// App and ports of its instances for this address.
-    fn found(&self, url: &str) -> String {
+    pub(super) fn found(&self, url: &str) -> String {
         let Some(route) = self.route(true, url) else { return "-".to_owned() };
         let mut ports: Vec<u16> = route
             .instances
@@ -90,7 +90,7 @@ impl Cluster {
     }
 }
 
-const SHOP: (&str, &str) = ("HAPROXY_0_VHOST", "shop.example");
+pub(super) const SHOP: (&str, &str) = ("HAPROXY_0_VHOST", "shop.example");
 
 #[test]
 fn the_most_specific_route_wins() {
