@@ -313,6 +313,10 @@ impl Transfers {
         if *step == Step::Scan && outcome.is_ok() {
             self.record(BackupChange::Found(progress.found.clone())).await?;
         }
+        if *step == Step::Backup && !progress.found.is_empty() {
+            let agent = order.transfer.agent_id.clone();
+            self.record(BackupChange::BeyondMarks(agent, progress.found.clone())).await?;
+        }
         if let Some(lines) = &progress.lines {
             let has_news = self.handle.view().await?.volumes.has_news(lines);
             if *step == Step::Scan {

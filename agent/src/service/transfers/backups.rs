@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use locking::lock;
 use model::limits::Usage;
-use model::volumes::backups::{DEFAULT_MAX_PAUSE, MAX_TEAM_BACKUPS, ROOT_REPOSITORY};
+use model::volumes::backups::{BackupStatus, DEFAULT_MAX_PAUSE, History, MAX_TEAM_BACKUPS, ROOT_REPOSITORY};
 use model::volumes::lines::{Listing, SetPart, Snapshot, VOLUME_HOST};
 use model::volumes::transfers::{Member, Order, SCHEDULED_JOB, Standing, VolumeRef};
 use serving::problems::{self, Subject};
@@ -116,16 +116,6 @@ impl Restic<'_> {
             opened => opened,
         }
     }
-
-    /// Applies the retention to scheduled backups. Another agent's upload prevents that, and then the next backup
-    /// catches up.
-    fn expire(&self, listing: &Listing<'_>, members: &[&Member], now_ms: u64) {
-        let expired: Vec<&Snapshot> =
-            members.iter().flat_map(|member| listing.expired_of(member, now_ms)).collect();
-        if let Err(error) = self.delete(listing, &expired, &["forget"]) {
-            tracing::warn!(repository = self.repository, "keeping expired backups for now: {error}");
-        }
-    }
 }
 
 impl Transfers {
@@ -196,7 +186,40 @@ impl Transfers {
         Ok(())
     }
 
-    /// Backs up the order's volumes as one set, and then expires their old scheduled backups.
+    /// Deletes backups, unless another agent's upload prevents that. The next backup then catches up with expired ones.
+    fn forget(&self, restic: &Restic<'_>, listing: &Listing<'_>, backups: &[&Snapshot]) {
+        if backups.is_empty() {
+            return;
+        }
+
+        let _turn = lock(&self.restic_turn);
+        let restic = Restic { lock_timeout: RETENTION_LOCK_TIMEOUT, ..restic.clone() };
+        if let Err(error) = restic.delete(listing, backups, &["forget"]) {
+            tracing::warn!(repository = restic.repository, "keeping expired or incomplete backups: {error}");
+        }
+    }
+
+    /// Reports the last backups that are newer than their volumes' marks, and returns members whose retention keeps those.
+    fn report_newer_backups(
+        &self,
+        order: &Order,
+        job: &Job,
+        listing: &Listing<'_>,
+        members: &[&Member],
+    ) -> Vec<Member> {
+        let mut members: Vec<Member> = members.iter().copied().cloned().collect();
+        for member in &mut members {
+            let Some(time_ms) = self.find_backup_beyond_mark(order, listing, member) else { continue };
+            member.reverts.push(time_ms);
+
+            let history = History { succeeded: Some(time_ms / 1000), ..History::default() };
+            let status = BackupStatus { volume: member.volume.clone(), copy: member.copy.clone(), history };
+            job.progress.send_modify(|progress| progress.found.push(status));
+        }
+        members
+    }
+
+    /// Backs up the order's volumes as one set, checks that, and then expires their old scheduled backups.
     pub(super) fn back_up(&self, order: &Order, job: &Job) -> Result<()> {
         let clock = ServerClock::start(order);
         let volume = &order.transfer.volume;
@@ -209,13 +232,15 @@ impl Transfers {
         // Without restic, don't wait for the turn.
         super::snapshot::program(PROGRAM)?;
         // Within the turn no other job of this agent adds a backup, so the listing has the last order.
-        let _turn = lock(&self.restic_turn);
+        let turn = lock(&self.restic_turn);
         let reader = Restic { patience: SHORT_PATIENCE, ..restic.clone() };
         let mut listing = reader.listing(order)?;
         job.progress.send_modify(|progress| progress.lines = Some(listing.lines()));
         if order.transfer.job != SCHEDULED_JOB {
             self.require_room_for_manual(&listing, volume)?;
         }
+
+        let retained = self.report_newer_backups(order, job, &listing, &members);
 
         // Only root can show restic the data under the name that a backup has.
         let reading = if rustix::process::geteuid().is_root() { Reading::InPlace } else { Reading::Copy };
@@ -226,7 +251,20 @@ impl Transfers {
             uploaded => uploaded?,
         }
 
-        Restic { lock_timeout: RETENTION_LOCK_TIMEOUT, ..restic }.expire(&listing, &members, clock.now_ms());
+        drop(turn);
+
+        let set: Vec<&Snapshot> = listing.all().iter().rev().take(members.len()).collect();
+        let ids: Vec<&str> = set.iter().map(|part| part.backup.id.as_str()).collect();
+        if let Err(error) = reader.require_whole(&ids) {
+            // It must not count as the latest backup.
+            self.forget(&restic, &listing, &set);
+            return Err(error);
+        }
+
+        let now_ms = clock.now_ms();
+        let expired: Vec<&Snapshot> =
+            retained.iter().flat_map(|member| listing.expired_of(member, now_ms)).collect();
+        self.forget(&restic, &listing, &expired);
         Ok(())
     }
 
@@ -306,7 +344,7 @@ impl Transfers {
 
         // Launches wait for the volumes that were read in place.
         drop(snapshots);
-        self.raise_marks(order, job, &volumes);
+        self.raise_marks(order, job, &volumes, set.backup.time_ms);
         Ok(())
     }
 

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use locking::lock;
+use model::volumes::lines::Listing;
 use model::volumes::marks::Marking;
-use model::volumes::transfers::{Member, Order, VolumeRef};
+use model::volumes::transfers::{Member, Order, Standing, VolumeRef};
 
 use super::job::Job;
 use super::{Result, Transfers, refused};
@@ -48,9 +49,27 @@ impl Transfers {
         Ok(())
     }
 
-    /// Marks volumes that were saved or have got new data. After a failure the master still expects the previous mark.
-    pub(super) fn raise_marks(&self, order: &Order, job: &Job, volumes: &[&VolumeRef]) {
+    /// The time of this line's last backup of a copy, if that is above the copy's mark. This shows a revert even if the
+    /// master's records went back too. The master ignores the backups that it knows, whose marks may not have been written.
+    pub(super) fn find_backup_beyond_mark(
+        &self,
+        order: &Order,
+        listing: &Listing<'_>,
+        member: &Member,
+    ) -> Option<u64> {
+        let line = order.line()?;
+        let mark = self.find_mark(&member.volume).ok()?.read_synced()?;
+        let last = listing.backups_of(&member.volume).into_iter().rfind(|backup| {
+            backup.line == line.id && backup.copy == member.copy && backup.standing == Standing::Complete
+        })?;
+        (last.time_ms > mark).then_some(last.time_ms)
+    }
+
+    /// Marks volumes that were saved or have got new data, with at least `min_mark`. After a failure the master still
+    /// expects the previous mark.
+    pub(super) fn raise_marks(&self, order: &Order, job: &Job, volumes: &[&VolumeRef], min_mark: u64) {
         let Some(marking) = &order.marking else { return };
+        let marking = &Marking { time_ms: marking.time_ms.max(min_mark), ..marking.clone() };
         let mut marks = Vec::new();
         for volume in volumes {
             match self.raise_mark(volume, marking) {

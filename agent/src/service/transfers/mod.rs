@@ -19,6 +19,7 @@ mod restic_errors;
 mod snapshot;
 pub(crate) mod staging;
 mod steps;
+mod wholeness;
 
 use std::collections::BTreeMap;
 use std::error::Error;

@@ -3,7 +3,7 @@
 //! `restic unlock` removes a lock that has its own host name and a PID that it doesn't see. Hosts that were cloned from
 //! one image share their name, so restic gets one that is unique to its owner.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{ChildStderr, ChildStdout, ExitStatus, Stdio};
@@ -21,7 +21,7 @@ use serde_json::Value;
 use serving::problems::{self, Problem, ProblemKind, Subject};
 
 use super::job::Job;
-use super::restic_errors::{Cause, ResticError, is_futile_retry, is_lost_pack};
+use super::restic_errors::{Cause, ResticError, is_futile_retry, is_lost_pack, lost_pack_id};
 use super::snapshot::{Process, program};
 use super::{Result, TransferError, refused};
 
@@ -64,6 +64,10 @@ fn count_io(pid: u32) -> u64 {
     let text = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
     // Sums the lines `rchar` and `wchar`.
     text.lines().filter_map(|line| line.split_once("char: ")?.1.parse::<u64>().ok()).sum()
+}
+
+fn lines_of(pipe: impl io::Read) -> impl Iterator<Item = String> {
+    BufReader::new(pipe).lines().map_while(std::io::Result::ok)
 }
 
 /// Returns the last lines, up to one about a lost pack. Sets `is_futile` as soon as the run isn't worth waiting for.
@@ -200,6 +204,47 @@ impl Restic<'_> {
         arguments: &[&str],
         check: &dyn Fn() -> Result<()>,
     ) -> Result<String> {
+        self.spawn(directory, arguments, |process| self.follow(process, check))
+    }
+
+    /// The packs that the index lists, but that are missing or truncated. `restic check` reports them before it reads the
+    /// directories of all backups, and is stopped there.
+    pub(super) fn list_lost_packs(&self) -> Result<BTreeSet<String>> {
+        self.spawn(Path::new("/"), &["check", "--no-lock", "--with-cache"], |mut process| {
+            let stdout = process.0.stdout.take();
+            let stderr = process.0.stderr.take();
+            let is_listed = &AtomicBool::new(false);
+            let (exit_status, packs) = std::thread::scope(|scope| {
+                scope.spawn(move || {
+                    for line in stdout.into_iter().flat_map(lines_of) {
+                        is_listed.fetch_or(line.starts_with("check snapshots"), Ordering::Relaxed);
+                    }
+                });
+                let packs = scope.spawn(move || {
+                    let lines = stderr.into_iter().flat_map(lines_of);
+                    lines.filter_map(|line| lost_pack_id(&line)).collect::<BTreeSet<String>>()
+                });
+                (self.supervise(process, is_listed, &|| Ok(())), packs.join().unwrap_or_default())
+            });
+            if let Some(runtime) = self.runtime {
+                runtime.release_program(PROGRAM);
+            }
+
+            exit_status?;
+            if !is_listed.load(Ordering::Relaxed) {
+                return Err(ResticError::other("it has not listed the packs").into());
+            }
+            Ok(packs)
+        })
+    }
+
+    /// Starts restic, which lives at most as long as `follow` runs.
+    fn spawn<T: Default>(
+        &self,
+        directory: &Path,
+        arguments: &[&str],
+        follow: impl FnOnce(Process) -> Result<T>,
+    ) -> Result<T> {
         let mut command = program(PROGRAM)?;
         command
             .args(arguments)
@@ -233,8 +278,8 @@ impl Restic<'_> {
                 let _ = ended.recv();
             });
             match spawned.recv().map_err(io::Error::other)?? {
-                Some(child) => self.follow(Process(child), check),
-                None => Ok(String::new()),
+                Some(child) => follow(Process(child)),
+                None => Ok(T::default()),
             }
         })
     }
@@ -242,9 +287,6 @@ impl Restic<'_> {
     /// Waits for a run of restic and returns its output. After a failure, removes any incomplete snapshot that it has
     /// saved, and explains the error.
     fn follow(&self, mut process: Process, check: &dyn Fn() -> Result<()>) -> Result<String> {
-        // If the host runs out of memory, the kernel should kill restic rather than a task.
-        let _ = fs::write(format!("/proc/{}/oom_score_adj", process.0.id()), "1000");
-
         let stdout = process.0.stdout.take();
         let stderr = process.0.stderr.take();
         let is_futile = &AtomicBool::new(false);
@@ -278,7 +320,7 @@ impl Restic<'_> {
     fn read_output(&self, pipe: ChildStdout) -> String {
         let earlier_bytes = self.job.progress.borrow().bytes;
         let mut output = String::new();
-        for line in BufReader::new(pipe).lines().map_while(std::io::Result::ok) {
+        for line in lines_of(pipe) {
             // Some versions clear the line first, even without a terminal.
             let line = line.trim_start_matches('\r').trim_start_matches("\x1b[2K");
             if line.starts_with(r#"{"message_type":"status""#) {
@@ -301,6 +343,9 @@ impl Restic<'_> {
         check: &dyn Fn() -> Result<()>,
     ) -> Result<Option<ExitStatus>> {
         let pid = process.0.id();
+        // If the host runs out of memory, the kernel should kill restic rather than a task.
+        let _ = fs::write(format!("/proc/{pid}/oom_score_adj"), "1000");
+
         let cgroups =
             self.runtime.map(|runtime| runtime.confine_program(PROGRAM, pid, MAX_MEMORY)).transpose();
         if let Err(error) = &cgroups {

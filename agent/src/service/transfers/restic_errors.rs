@@ -106,6 +106,12 @@ pub(super) fn is_lost_pack(line: &str) -> bool {
     cause_of(line) == Cause::LostPack
 }
 
+/// The id in a line of `restic check` about a lost pack.
+pub(super) fn lost_pack_id(line: &str) -> Option<String> {
+    let (id, _) = line.strip_prefix("pack ")?.split_once(':')?;
+    is_lost_pack(line).then(|| id.to_owned())
+}
+
 /// Whether a line announces a retry that is unlikely to help. Version 0.18 goes on with those for 15 minutes.
 pub(super) fn is_futile_retry(line: &str) -> bool {
     line.contains("retrying after")
@@ -142,6 +148,15 @@ fn detail_of(line: &str) -> String {
 impl ResticError {
     pub(super) fn other(why: &str) -> ResticError {
         ResticError { cause: Cause::Other, message: format!("restic has failed: {why}") }
+    }
+
+    /// A new backup needs a lost pack of the target `url`.
+    pub(super) fn incomplete_backup(url: &str) -> ResticError {
+        let message = format!(
+            "data in the target {url} is damaged: files that this backup needs are missing or truncated; have an admin \
+             follow the advice of `restic check`, and back up again"
+        );
+        ResticError { cause: Cause::LostPack, message }
     }
 
     pub(super) fn is_damage(&self) -> bool {

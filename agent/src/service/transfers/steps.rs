@@ -58,7 +58,7 @@ impl Transfers {
                 let id = self.install(job, volume, staged, *may_replace)?;
                 // The data of a persistent volume goes to a new one, which no earlier snapshot has.
                 if path.is_some() {
-                    self.raise_marks(order, job, &[volume]);
+                    self.raise_marks(order, job, &[volume], 0);
                 }
                 return Ok(id);
             }

@@ -82,6 +82,8 @@ pub enum BackupChange {
     Replaced(VolumeRef),
     /// The target has these backups.
     Found(Vec<BackupStatus>),
+    /// The target has these backups, which are newer than the marks of their volumes on this agent.
+    BeyondMarks(String, Vec<BackupStatus>),
     /// The whole target has these lines.
     Scanned(Vec<LineSummary>),
     /// One repository has these.
@@ -456,6 +458,11 @@ fn apply(state: &mut State, change: BackupChange, author: &Author<'_>) -> Result
         BackupChange::Replaced(volume) => mark_replaced(state, &volume),
         BackupChange::GiveUp(volume) => update_volume(state, &volume, |history| history.is_given_up = true),
         BackupChange::Found(statuses) => on_found(state, statuses),
+        BackupChange::BeyondMarks(agent, statuses) => {
+            for found in statuses {
+                reverts::on_newer_backup(state, &agent, found);
+            }
+        }
         BackupChange::Scanned(found) => lines::on_scanned(state, found),
         BackupChange::Listed(found) => lines::on_listed(state, found),
         BackupChange::ChooseLine(id) => choose_line(state, &id)?,

@@ -3,11 +3,15 @@
 //! Marks are learnt only from agents' reports, which arrive in order and have only what is synced. So a mark that was not
 //! written is never expected, and an older registry expects less. Both decisions raise the mark on the disk, and thus
 //! outlast a restore of the cluster. Launches and backups name the expected marks, since they may precede the report.
+//!
+//! If the registry went back too, only the target shows the revert, at the next backup. The volume is in use again by then,
+//! so that is only a warning.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::problems::{Problem, ProblemKind, Subject};
+use model::volumes::backups::BackupStatus;
 use model::volumes::marks::{ExpectedMarks, is_reverted};
 use model::volumes::operations::{Operation, Source};
 use model::volumes::transfers::VolumeRef;
@@ -18,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use wire::link::HeldVolumes;
 
 use super::VolumeTable;
-use super::backups::unix_millis;
+use super::backups::{unix_millis, unix_secs};
 use super::entries::{BackupEntry, put, remove};
 use super::operations::users_of;
 use crate::logic::state::State;
@@ -26,6 +30,8 @@ use crate::logic::tasks::request_kill;
 
 /// Maximum number of a copy's reverts whose last backups are kept.
 const MAX_REVERTS: usize = 10;
+/// The seconds for which a [`NewerBackup`] is reported.
+const NEWER_BACKUP_NOTICE: u64 = 7 * 86_400;
 const DECISION: &str =
     "a decision about data that is older than its last backup or import (see `tepui status`)";
 
@@ -41,6 +47,15 @@ pub struct MarkRecord {
     /// Whether the agent's last report had a lower one.
     is_reverted: bool,
     is_agent_removed: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    newer_backup: Option<NewerBackup>,
+}
+
+/// A backup of a copy that neither its mark nor the registry knew. Times are seconds since the epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct NewerBackup {
+    made: u64,
+    noticed: u64,
 }
 
 fn key_prefix(volume: &VolumeRef, copy: &str) -> String {
@@ -164,6 +179,7 @@ fn compare(state: &mut State, agent: &str, volume: &VolumeRef, found: u64) {
         mark: found.max(expected.unwrap_or(0)),
         is_reverted: is_reverted(expected, Some(found)),
         is_agent_removed: false,
+        newer_backup: known.as_ref().and_then(|known| known.newer_backup),
     };
 
     // A snapshot with memory brings its tasks back, whose further writes a restore would discard.
@@ -178,7 +194,7 @@ fn compare(state: &mut State, agent: &str, volume: &VolumeRef, found: u64) {
 
     if record.is_reverted && known.as_ref().is_some_and(|known| !known.is_reverted) {
         tracing::warn!(%volume, agent_id = agent, "a volume is older than its last backup or import");
-        keep_last_backup(state, &record);
+        keep_last_backup(state, &record, unix_millis(state.now.wall));
     }
     match known {
         None => remove_obsolete(state, volume),
@@ -188,12 +204,41 @@ fn compare(state: &mut State, agent: &str, volume: &VolumeRef, found: u64) {
     put(state, BackupEntry::Mark(record));
 }
 
-fn keep_last_backup(state: &mut State, record: &MarkRecord) {
+/// Records a backup that an agent has found to be newer than its volume's mark, unless the registry knows of it.
+pub(super) fn on_newer_backup(state: &mut State, agent: &str, found: BackupStatus) {
+    let BackupStatus { volume, copy, history } = found;
+    let table = &state.volumes;
+    let Some(made) = history.succeeded else { return };
+    let Some(id) = table.identify(agent, &volume) else { return };
+    let is_known = table
+        .statuses_of(&volume)
+        .any(|status| status.copy == copy && status.history.succeeded >= Some(made));
+
+    let mut record = table.find_mark(agent, &volume).cloned().unwrap_or_else(|| MarkRecord {
+        volume: volume.clone(),
+        copy: id.to_owned(),
+        agent_id: agent.to_owned(),
+        mark: 0,
+        is_reverted: false,
+        is_agent_removed: false,
+        newer_backup: None,
+    });
+    if is_known || record.newer_backup.is_some_and(|newer| newer.made == made) {
+        return;
+    }
+
+    record.newer_backup = Some(NewerBackup { made, noticed: unix_secs(state.now.wall) });
+    keep_last_backup(state, &record, made.saturating_mul(1000).saturating_add(999));
+    put(state, BackupEntry::Mark(record));
+}
+
+/// Exempts a copy's last backup up to a time from its retention.
+fn keep_last_backup(state: &mut State, record: &MarkRecord, time_ms: u64) {
     let statuses =
         state.volumes.statuses_of(&record.volume).filter(|status| record.has_backups_as(&status.copy));
     for mut status in Vec::from_iter(statuses.cloned()) {
         let reverts = &mut status.history.reverts;
-        reverts.push(unix_millis(state.now.wall));
+        reverts.push(time_ms);
         reverts.drain(..reverts.len().saturating_sub(MAX_REVERTS));
         put(state, BackupEntry::Status(status));
     }
@@ -250,10 +295,38 @@ pub(super) fn holds(table: &VolumeTable) -> BTreeMap<String, Hold> {
 }
 
 pub(super) fn problems(state: &State) -> Vec<Problem> {
-    let existing = state.volumes.reverted().filter(|MarkRecord { volume, agent_id, .. }| {
+    let table = &state.volumes;
+    let exists = |MarkRecord { volume, agent_id, .. }: &&MarkRecord| {
         volume.path().is_some() || has_persistent(state, agent_id, volume) == Some(true)
-    });
-    existing.map(|record| describe(state, record)).collect()
+    };
+    let outdated = table.marks().filter(|record| record.newer_backup.is_some()).filter(exists);
+    let warnings = outdated.filter_map(|record| describe_newer_backup(state, record));
+    table.reverted().filter(exists).map(|record| describe(state, record)).chain(warnings).collect()
+}
+
+/// The warning about a [`NewerBackup`], until a restore replaces the copy or the notice expires.
+fn describe_newer_backup(state: &State, record: &MarkRecord) -> Option<Problem> {
+    let MarkRecord { volume, agent_id, .. } = record;
+    let table = &state.volumes;
+    let newer = record.newer_backup?;
+    let is_current = table.identify(agent_id, volume) == Some(record.copy.as_str())
+        && !table.statuses_of(volume).any(|status| status.history.is_replaced);
+    let is_expired = unix_secs(state.now.wall).abs_diff(newer.noticed) > NEWER_BACKUP_NOTICE;
+    if record.is_reverted || !is_current || is_expired {
+        return None;
+    }
+
+    let cause = format!(
+        "its data went back to before its backup of {}, as after a revert to a snapshot, so later backups lack those writes",
+        Timestamp::ZERO + Duration::from_secs(newer.made)
+    );
+    let remedy = format!(
+        "find that backup with `tepui volume backups {volume}`, and restore it by its id; if you want the older data, this \
+         warning expires after a week"
+    );
+    let warning =
+        Problem::warning(ProblemKind::VolumeReverted, Subject::new("volume", volume), cause, remedy);
+    Some(warning.owned_by(Path::of_role(&volume.role, None)).on_agent(agent_id))
 }
 
 fn describe(state: &State, record: &MarkRecord) -> Problem {
@@ -335,6 +408,7 @@ mod tests {
             mark: mark_secs * 1000,
             is_reverted: true,
             is_agent_removed: false,
+            newer_backup: None,
         };
         recovery_advice(&table, &record, "/shop/pg", Some(last_backup))
     }

@@ -11,5 +11,6 @@ mod protection;
 mod rehearsal;
 mod second_writer;
 mod shop;
+mod single_host;
 mod teams;
 mod writer;
