@@ -10,6 +10,7 @@ use sdk::http::HttpRequest;
 use security::access::{AccessChange, AccessRecord, Change, Grant, Who};
 use serde_json::json;
 
+use super::root_warning::warn_if_root;
 use super::{
     ForceFlag, apply, parsed, path_argument, path_of, role_argument, send, sso_groups, who_argument,
 };
@@ -82,8 +83,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let gets_policy = !is_exempt && old_grants.needs_policy(&grant);
     let warning = mistyped_holder(&old_grants, &grant.who);
     let success_text = format!("granted: {grant}");
-    let code = apply(flags, &Change::Grant(grant), &success_text)?;
+    let code = apply(flags, &Change::Grant(grant.clone()), &success_text)?;
 
+    if !is_exempt {
+        warn_if_root(&old_grants, &grant);
+    }
     if let Some(warning) = warning {
         print::note(print::visible(&warning));
     }

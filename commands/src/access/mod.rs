@@ -4,6 +4,7 @@ mod check;
 mod grant;
 mod list;
 mod revoke;
+pub(crate) mod root_warning;
 pub(crate) mod sso_groups;
 mod team;
 mod token;

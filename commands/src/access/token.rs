@@ -8,8 +8,10 @@ use client::{NewToken, view};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, finish};
 use command_line::{connection, print};
-use security::access::{Role, Who};
+use sdk::http::HttpRequest;
+use security::access::{Grant, Role, Who};
 
+use super::root_warning::warn_if_root;
 use super::{parsed, path_argument, path_of, role_argument, send};
 use crate::token::api::note_if_shortened;
 
@@ -45,7 +47,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (name, role): (Who, Role) = (parsed(matches, "who")?, parsed(matches, "role")?);
     let valid = token_flags.valid.get()?;
     let as_json = flags.json()?;
-    let answer = send(flags, &ci_token_request(&name.to_string(), role, &path_of(matches)?, valid))?;
+    let path = path_of(matches)?;
+
+    let old_grants = view(&send(flags, &HttpRequest::get("/access"))?);
+    let answer = send(flags, &ci_token_request(&name.to_string(), role, &path, valid))?;
+    warn_if_root(&old_grants, &Grant { who: name, role, path });
     note_if_shortened(&answer, valid);
     finish(print::result(as_json, &answer, &view::<NewToken>(&answer).token))
 }

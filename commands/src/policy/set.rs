@@ -79,6 +79,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         Ok(policy)
     })?;
 
+    rules::warn_about_takeover(&path, &policy);
     let text = format!(
         "{path}: {}; networks {}; role {}",
         rules::summary(&policy),

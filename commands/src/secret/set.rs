@@ -58,6 +58,13 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     for outdated in users.outdated().iter().filter(|outdated| outdated.secret == path.as_str()) {
         print::note(visible(&format!("note: {}", outdated.problem())));
     }
+    let is_bare = matches.get_one::<String>("path").is_some_and(|name| !name.contains('/'));
+    if is_bare && path.folder() == "/" {
+        print::note(visible(&format!(
+            "warning: every stack and team can read {path}; to keep it to one stack, set /STACK{path} instead, and run \
+             `tepui secret delete {path}`"
+        )));
+    }
     users::print_caveat(&users);
     finish(printed)
 }

@@ -107,6 +107,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         fetch_team(&master, name).await
     })?;
 
+    crate::policy::rules::warn_about_takeover(&team.path, &team.policy);
     finish(print::result(as_json, &json!(team), &super::summary(&team)))
 }
 

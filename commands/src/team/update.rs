@@ -118,6 +118,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         fetch_team(&master, name).await.map(Some)
     })?;
 
+    if let Some(team) = &team
+        && matches.contains_id("allow")
+    {
+        crate::policy::rules::warn_about_takeover(&team.path, &team.policy);
+    }
+
     let text = team.as_ref().map_or_else(|| format!("{path}: you have left the team"), super::summary);
     finish(print::result(as_json, &json!(team), &text))
 }

@@ -8,6 +8,7 @@ use sdk::http::HttpRequest;
 use security::access::{AccessRecord, Role};
 
 use super::api::TokenApi;
+use crate::access::root_warning::warn_if_root;
 use crate::unknown::warn_if_unknown;
 
 /// Completes and checks a holder, and returns the grants. It changes nothing without a master; the
@@ -30,6 +31,9 @@ pub(super) async fn review(api: &TokenApi, user: &mut User, has_path: bool) -> O
     }
     if let Some(warning) = record.as_ref().and_then(|record| holder_warning(record, user, has_path)) {
         print::note(visible(&format!("warning: {warning}")));
+    }
+    if let Some((record, grant)) = record.as_ref().zip(user.invitation(Default::default()).grant()) {
+        warn_if_root(record, &grant);
     }
     record
 }

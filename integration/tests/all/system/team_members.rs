@@ -30,6 +30,14 @@ fn teams_manage_their_own_members_jobs_and_secrets() {
     assert!(user.try_run("tepui run --context=carl -- true").expect(1).stderr.contains("rule no-image"));
     user.run(&format!("tepui run --context=carl {image} true"));
 
+    // An admin's commands say what they give away.
+    for (command, warning) in [
+        ("echo key | tepui secret set license", "every stack and team can read /license"),
+        ("tepui policy set /bank/tools --allow=no-image,host-users", "root on the agents"),
+    ] {
+        assert!(user.try_run(command).expect(0).stderr.contains(warning), "{command}");
+    }
+
     for name in ["ben", "anna"] {
         user.run(&format!("echo of-{name} | tepui secret set pw --context={name}"));
         let job = format!("tepui job create --context={name} --image={image} --secret_env=PW=pw");

@@ -33,7 +33,8 @@ impl AccessRecord {
         self.policies.remove(path);
         if let Some(above) = self.restrictions_at(path) {
             return Err(format!(
-                "The workload policy of {} also applies at {path}; relax it with: tepui policy set {path} --allow=all",
+                "The workload policy of {} also applies at {path}; to make its editors root on the agents anyway: tepui \
+                 policy set {path} --allow=all",
                 above.path
             ));
         }

@@ -53,6 +53,17 @@ impl Rule {
         Rule::BeyondQuota,
     ];
 
+    /// The rules with any of which this one lets workloads take over their agent.
+    pub fn takeover_partners(self) -> &'static [Rule] {
+        const WITH_HOST_USERS: &[Rule] =
+            &[Rule::NoImage, Rule::HostPaths, Rule::Capabilities, Rule::Privileged];
+        match self {
+            Rule::HostUsers => WITH_HOST_USERS,
+            _ if WITH_HOST_USERS.contains(&self) => &[Rule::HostUsers],
+            _ => &[],
+        }
+    }
+
     pub fn as_str(self) -> &'static str {
         match self {
             Rule::NoImage => "no-image",
@@ -114,6 +125,14 @@ pub struct WorkloadPolicy {
 }
 
 impl WorkloadPolicy {
+    /// Two allowed rules that together let workloads take over their agent.
+    pub fn takeover_rules(&self) -> Option<(Rule, Rule)> {
+        self.allow.iter().find_map(|rule| {
+            let partner = rule.takeover_partners().iter().find(|partner| self.allow.contains(partner))?;
+            Some((*rule, *partner))
+        })
+    }
+
     /// Validates a policy that an admin sets.
     pub(super) fn validate(&self) -> Result<(), String> {
         if self.networks.len() > MAX_NETWORKS {
@@ -166,8 +185,9 @@ pub struct Restrictions<'a> {
 /// Error: a workload breaks a rule of its policy.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
-    "{what}, which the workload policy of {path} forbids (rule {rule}). An admin of the cluster can change that: \
-     tepui policy set {path} --allow={rule}"
+    "{what}, which the workload policy of {path} forbids (rule {rule}). {risk}An admin of the cluster can change that: \
+     tepui policy set {path} --allow={rule}",
+    risk = describe_risk(*.rule)
 )]
 pub struct Violation {
     pub rule: Rule,
@@ -175,6 +195,18 @@ pub struct Violation {
     pub path: Path,
     /// The offending behaviour, as a clause: `the container uses the host's network`.
     pub what: String,
+}
+
+/// A sentence for the admin who is asked to allow a rule, if that can lead to a takeover.
+fn describe_risk(rule: Rule) -> String {
+    let partners: Vec<&str> = rule.takeover_partners().iter().map(|partner| partner.as_str()).collect();
+    if partners.is_empty() {
+        return String::new();
+    }
+    format!(
+        "With {} too, that rule makes editors root on the agents, so prefer changing the workload. ",
+        partners.join(" or ")
+    )
 }
 
 /// Error: a workload is outside the role of its policy, so the role's quota wouldn't cover it.

@@ -231,3 +231,16 @@ fn networks_and_roles_are_restricted_to_their_paths() {
     let allowed = ["shop", "shop/a", "shopping", "*"].map(|role| restrictions.check_role(role).is_ok());
     assert_eq!(allowed, [true, true, false, false]);
 }
+
+#[test]
+fn advice_that_can_complete_a_takeover_says_so() {
+    let restricted = PathPolicy { path: Path::of("shop"), policy: WorkloadPolicy::default() };
+    for rule in Rule::ALL {
+        let refusal = restricted.restrictions().require(rule, "it needs more").unwrap_err().to_string();
+        let is_risky = [NoImage, HostUsers, HostPaths, Capabilities, Privileged].contains(&rule);
+        assert_eq!(refusal.contains("root on the agents"), is_risky, "{refusal}");
+
+        let policy = WorkloadPolicy { allow: [rule, HostUsers].into(), ..WorkloadPolicy::default() };
+        assert_eq!(policy.takeover_rules().is_some(), is_risky && rule != HostUsers, "{rule}");
+    }
+}
