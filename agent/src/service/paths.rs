@@ -18,6 +18,7 @@
 //! provisioner/containers/<container>                               root filesystems
 //! provisioner/containers/<container>/volumes/<n>                   images that it has as volumes
 //! provisioner/roots/<id>                                           kept root of a replica, see `root_dirs`
+//! project_disks/<directory>                                        marks an in-place project that is a mount point
 //! gpus/containers/<container>                                      the GPUs that it holds
 //! fetcher/containers/<container>                                   files on their way into a sandbox
 //! ```
@@ -68,6 +69,11 @@ impl Paths {
     /// The parent of everything that concerns root filesystems.
     pub(crate) fn provisioner_root(&self) -> PathBuf {
         self.state_dir.join("provisioner")
+    }
+
+    /// The empty file that says that a disk was mounted at the directory of an in-place project.
+    pub(crate) fn project_disk(&self, directory: &str) -> PathBuf {
+        self.state_dir.join("project_disks").join(&*encode(directory))
     }
 
     pub fn work_dir(&self) -> &Path {

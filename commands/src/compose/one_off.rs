@@ -15,12 +15,13 @@ use wire::v1::volume::Mode;
 use wire::v1::{ContainerInfo, NetworkInfo};
 
 /// The labels that affect a container. Others would give it the service's names and traffic.
-const KEPT_LABELS: [&str; 7] = [
+const KEPT_LABELS: [&str; 8] = [
     NETWORKS_LABEL,
     compose::stack::LABEL,
     COPIED_LABEL,
     OWNERS_LABEL,
     api::labels::PROJECT_PATHS_LABEL,
+    api::labels::EXISTING_PATHS_LABEL,
     api::labels::PROPAGATION_LABEL,
     api::labels::DOCKERENV_LABEL,
 ];

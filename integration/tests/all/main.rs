@@ -40,6 +40,7 @@ mod hostile_link;
 mod image_digests;
 mod image_signatures;
 mod image_volumes;
+mod in_place;
 mod inherited_signals;
 mod invalid_bodies;
 mod isolation;

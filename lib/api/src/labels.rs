@@ -41,6 +41,8 @@ pub const IN_PLACE_LABEL: &str = "tepui.in_place";
 pub const IN_PLACE_PREFIX: &str = "in_place:";
 /// The mount points of the host paths that belong to a Compose project, as a JSON array. The disk guard counts them.
 pub const PROJECT_PATHS_LABEL: &str = "tepui.project_paths";
+/// The mount points of the host paths that a launch never creates, as a JSON array.
+pub const EXISTING_PATHS_LABEL: &str = "tepui.existing_paths";
 /// When instances that exit are restarted: `always`, `on-failure` or `no`, optionally with `:ATTEMPTS`.
 pub const RESTART_LABEL: &str = "TEPUI_RESTART";
 /// Counts the recreations of a Compose service without a change. As part of the definition they follow the order of

@@ -207,7 +207,7 @@ const MOUNT: Shape = Record(&[
 ]);
 
 const BIND_OPTIONS: Shape = Record(&[
-    works("create_host_path", Flag).remark("a note for a host path"),
+    works("create_host_path", Flag),
     works("propagation", Text)
         .remark("a warning for `shared` and `rshared`; a writable host path is always `rslave`"),
     note("recursive", Text).defaults("enabled").remark("the mounts below the source are always included"),

@@ -159,6 +159,7 @@ impl Steps {
         };
 
         begin(Step::Volumes)?;
+        volumes::await_project_directory(&self.config, &self.paths, start).await?;
         // The guard keeps the container's volumes from being copied during the rest of the launch.
         let _copy_guard = tokio::select! {
             guard = gate::launch(volumes::names(start)) => guard,

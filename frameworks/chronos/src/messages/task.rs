@@ -1,7 +1,8 @@
 //! Converts launches to Mesos' `TaskInfo`.
 
 use api::labels::{
-    DOCKERENV_LABEL, IMAGE_USER_LABEL, PROJECT_PATHS_LABEL, PROPAGATION_LABEL, ROOT_WORKDIR_LABEL,
+    DOCKERENV_LABEL, EXISTING_PATHS_LABEL, IMAGE_USER_LABEL, IN_PLACE_LABEL, PROJECT_PATHS_LABEL,
+    PROPAGATION_LABEL, ROOT_WORKDIR_LABEL,
 };
 use model::project_files::{COPIED_LABEL, OWNERS_LABEL};
 use model::services::{EXTERNAL_NETWORK_LABEL, STACK_LABEL};
@@ -73,7 +74,9 @@ fn service_labels(launch: &Launch) -> impl Iterator<Item = (String, String)> {
         ROOT_WORKDIR_LABEL,
         DOCKERENV_LABEL,
         IMAGE_USER_LABEL,
+        IN_PLACE_LABEL,
         PROJECT_PATHS_LABEL,
+        EXISTING_PATHS_LABEL,
         PROPAGATION_LABEL,
         STACK_LABEL,
         COPIED_LABEL,

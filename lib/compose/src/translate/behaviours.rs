@@ -60,6 +60,8 @@ pub enum Behaviour {
     SharedNetworks,
     /// `apparmor=unconfined` applies.
     AppArmorUnconfined,
+    /// A host path with `o: bind` or `create_host_path: false` is never created.
+    BindSources,
 }
 
 impl Behaviour {
@@ -87,6 +89,7 @@ impl Behaviour {
             | Self::NominalCpus
             | Self::SharedNetworks
             | Self::AppArmorUnconfined
+            | Self::BindSources
             | Self::TmpfsOwner
             | Self::ReadOnlyTmpfs => Earlier::SecondFormat,
         }
@@ -107,7 +110,7 @@ pub struct Addition {
 }
 
 /// The behaviours that were added after the last format.
-pub const ADDITIONS: [Addition; 10] = [
+pub const ADDITIONS: [Addition; 11] = [
     Addition {
         behaviour: Behaviour::OpenStdin,
         name: Some("open-stdin"),
@@ -172,6 +175,12 @@ pub const ADDITIONS: [Addition; 10] = [
             texts(service, "security_opt").any(|(text, _)| is_apparmor_unconfined(text))
         },
         is_applied: |deployed| parameter_values(deployed, "security-opt").any(is_apparmor_unconfined),
+    },
+    Addition {
+        behaviour: Behaviour::BindSources,
+        name: Some("bind-sources"),
+        is_requested: super::bind_sources::is_requested,
+        is_applied: super::bind_sources::is_applied,
     },
 ];
 

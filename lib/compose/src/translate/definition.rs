@@ -260,6 +260,9 @@ impl<'a> Workload<'a> {
         if !self.mounts.in_place.is_empty() {
             set(api::labels::PROJECT_PATHS_LABEL, &json!(self.mounts.in_place).to_string());
         }
+        if !self.mounts.existing.is_empty() {
+            set(api::labels::EXISTING_PATHS_LABEL, &json!(self.mounts.existing).to_string());
+        }
         if let Some(targets) = &self.mounts.propagated {
             set(api::labels::PROPAGATION_LABEL, &json!(targets).to_string());
         }

@@ -1,7 +1,5 @@
 //! Reports the cases in which a supported key has no effect. The remarks in [`crate::schema`] name them.
 
-use std::path::Path;
-
 use super::keys::has_template;
 use super::service::{Context, Service, quoted, scalar, texts};
 use crate::Node;
@@ -13,7 +11,6 @@ pub(super) fn check_service(service: &Service<'_>) {
     let node = service.node;
     check_image(service);
     check_deploy(service);
-    check_host_paths(service);
     if service.is_job {
         check_job(service);
     }
@@ -71,21 +68,6 @@ fn check_deploy(service: &Service<'_>) {
         && !matches!(mode.as_str(), Some("replicated" | "replicated-job" | "global" | "global-job"))
     {
         service.note(mode, "deploy.mode has no effect: it must be replicated, replicated-job or global");
-    }
-}
-
-fn check_host_paths(service: &Service<'_>) {
-    let directory = &service.context.project.directory;
-    for mount in service.node.list("volumes").iter().filter(|mount| mount.text("type") == Some("bind")) {
-        let source = Path::new(mount.text("source").unwrap_or_default());
-        let is_host_path = !mount.flag("relative") && !source.starts_with(directory);
-        if let Some(create) = mount.find(&["bind", "create_host_path"])
-            && create.as_bool() == Some(false)
-            && is_host_path
-        {
-            let reason = "the agent's settings decide whether a missing one is created";
-            service.note(create, &format!("create_host_path has no effect for a host path: {reason}"));
-        }
     }
 }
 

@@ -5,6 +5,7 @@
 mod anonymous;
 mod backup;
 mod behaviours;
+mod bind_sources;
 mod build;
 mod definition;
 mod deploy;

@@ -86,6 +86,8 @@ pub(super) struct Mounts {
     pub has_host_path: bool,
     /// The value of [`api::labels::PROJECT_PATHS_LABEL`].
     pub in_place: BTreeSet<String>,
+    /// The value of [`api::labels::EXISTING_PATHS_LABEL`].
+    pub existing: BTreeSet<String>,
     /// The value of [`api::labels::PROPAGATION_LABEL`].
     pub propagated: Option<BTreeSet<String>>,
 }
@@ -385,6 +387,7 @@ impl Builder<'_> {
                 .extend(outermost_written.map(|path| path.to_string_lossy().into_owned()));
             self.mounts.has_host_path = true;
             self.add_propagation(mount);
+            self.add_source_rules(mount);
         }
 
         self.mounts.volumes.push(definition::Volume { host_path: text[..].into(), ..mount.volume() });

@@ -92,6 +92,6 @@ pub(super) fn is_skipped(path: &Path, task: &v1::TaskInfo) -> bool {
         && !path.exists()
 }
 
-fn label<'a>(task: &'a v1::TaskInfo, key: &str) -> Option<&'a str> {
+pub(super) fn label<'a>(task: &'a v1::TaskInfo, key: &str) -> Option<&'a str> {
     task.labels.as_ref()?.labels.iter().find(|label| label.key == key).map(v1::Label::value)
 }

@@ -4,6 +4,7 @@
 mod named;
 mod parse;
 mod persistent;
+mod project_directory;
 mod propagation;
 
 use std::fs::{Permissions, canonicalize, set_permissions};
@@ -13,8 +14,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
 
 use ::api::admission::Refusal;
+use ::api::labels::EXISTING_PATHS_LABEL;
 use images::host_files::real_path;
 use images::open_dir_below;
+use model::volumes::read_label;
 use runtime::VolumeSource;
 use rustix::fs::{Mode, OFlags, mkdirat, openat};
 use rustix::io::Errno;
@@ -35,6 +38,7 @@ use parse::WantedVolume;
 pub(crate) use parse::{is_mounted_read_only, mounts_data, project_paths};
 pub(super) use persistent::Mounts;
 use persistent::PersistentVolumes;
+pub(super) use project_directory::await_project_directory;
 pub(super) use propagation::propagated;
 
 /// Mode of a directory that tasks share: they may have different users.
@@ -75,6 +79,7 @@ pub(super) fn resolve(
     let persistent = PersistentVolumes::find(config, paths, start, has_image)?;
     let allowed = &policy::config_for(config, &start.confinement).host_volumes;
     let created_in = created_in(allowed, &start.task);
+    let existing: Vec<PathBuf> = read_label(start.task.labels.as_ref(), EXISTING_PATHS_LABEL);
     let parent = launch.parent();
 
     let mut mounts = Mounts::default();
@@ -96,6 +101,9 @@ pub(super) fn resolve(
                 volume.source = VolumeSource::Host(directory);
             }
             (VolumeSource::Host(path), _) if is_skipped(path, &start.task) => continue,
+            (VolumeSource::Host(path), _) if existing.contains(&volume.target) => {
+                *path = existing_path(path, allowed, launch)?;
+            }
             (VolumeSource::Host(path), _) => {
                 *path = own_path(path, allowed, created_in).map_err(|error| refusal(path, &error, launch))?;
             }
@@ -171,6 +179,17 @@ fn own_path(path: &Path, allowed: &HostVolumes, created_in: &[PathBuf]) -> Resul
     real_path(&path_fd?).map_err(HostPathError::Failed)
 }
 
+/// The real path of an allowed host path that is never created.
+fn existing_path(path: &Path, allowed: &HostVolumes, launch: &Launch) -> Result<PathBuf, LaunchFailure> {
+    own_path(path, allowed, &[]).map_err(|error| match error {
+        HostPathError::Failed(error) if error.kind() == io::ErrorKind::NotFound => failed(format!(
+            "Can't mount {}: it does not exist on the agent's host; mount its disk, restore it, or create it",
+            path.display()
+        )),
+        error => refusal(path, &error, launch),
+    })
+}
+
 /// Creates a missing directory below one of `created_in`; returns false if it isn't there. Links on the way may lead only
 /// into these directories.
 fn make(path: &Path, created_in: &[PathBuf]) -> Result<bool, HostPathError> {
@@ -227,6 +246,16 @@ fn describe_refusal(path: &Path, error: &HostPathError) -> String {
         ),
         HostPathError::Failed(error) => format!("Can't mount {path} of the agent's host: {error}"),
     }
+}
+
+fn is_empty(directory: &Path) -> io::Result<bool> {
+    Ok(std::fs::read_dir(directory)?.next().transpose()?.is_none())
+}
+
+/// Writes a small file of the work directory, and creates its directory.
+fn write_mark(path: &Path, content: &str) -> io::Result<()> {
+    std::fs::create_dir_all(path.parent().unwrap_or(path))?;
+    atomic_file::write(path, content)
 }
 
 /// The paths of a container's named volumes, and the ids of its persistent ones.

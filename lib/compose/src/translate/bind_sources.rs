@@ -1,0 +1,82 @@
+//! The host paths that Docker treats differently from a plain bind mount: the device of a volume with `o: bind`, and a
+//! source with `create_host_path: false`.
+
+use api::definition::Definition;
+use api::labels::EXISTING_PATHS_LABEL;
+
+use super::behaviours::Behaviour;
+use super::mount_spelling::source_of;
+use super::mounts::{Builder, Mount};
+use crate::{Node, Project};
+
+pub(super) fn is_requested(project: &Project, service: &Node) -> bool {
+    service.list("volumes").iter().any(|mount| source_of(project, mount).is_some() && must_exist(mount))
+}
+
+/// Whether a deployed service has the label, or needs none.
+pub(super) fn is_applied(deployed: &Definition) -> bool {
+    deployed.label(EXISTING_PATHS_LABEL).is_some() || deployed.host_paths().next().is_none()
+}
+
+fn is_device(mount: &Node) -> bool {
+    mount.text("type") == Some("volume")
+}
+
+/// Whether Docker refuses to start a container while the source of this bind mount is missing.
+fn must_exist(mount: &Node) -> bool {
+    is_device(mount) || mount.find(&["bind", "create_host_path"]).and_then(Node::as_bool) == Some(false)
+}
+
+impl Builder<'_> {
+    /// Tells the agent what to do about the source of a host path.
+    pub fn add_source_rules(&mut self, mount: Mount<'_>) {
+        let Mount { node, target, .. } = mount;
+        if !must_exist(node) {
+            return;
+        }
+        if !self.service.has(Behaviour::BindSources) {
+            return self.service.note(node, "a missing source is created until the service's next update");
+        }
+
+        self.mounts.existing.insert(target.to_owned());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::translate::Options;
+    use crate::translate::tests::Shop;
+
+    const PROJECT: &str = "
+services:
+  web:
+    image: nginx
+    volumes:
+      - /mnt/plain:/plain
+      - {type: bind, source: /mnt/long, target: /long}
+      - {type: bind, source: /mnt/strict, target: /strict, bind: {create_host_path: false}}
+      - disk:/disk
+      - disk:/nocopy:nocopy
+      - disk:/ro:ro
+volumes:
+  disk: {driver_opts: {type: none, o: bind, device: /mnt/disk}}
+";
+
+    fn translate(options: &Options) -> Definition {
+        Shop::with(&[]).translate(PROJECT, options).unwrap().objects.remove(0).definition
+    }
+
+    #[test]
+    fn only_devices_and_sources_that_forbid_it_are_never_created() {
+        let definition = translate(&Options::default());
+        assert_eq!(definition.label(EXISTING_PATHS_LABEL), Some(r#"["/disk","/nocopy","/ro","/strict"]"#));
+        assert!(is_applied(&definition));
+    }
+
+    #[test]
+    fn a_service_of_an_earlier_release_keeps_its_definition() {
+        let lacking = [("web".to_owned(), [Behaviour::BindSources].into())].into();
+        assert!(!is_applied(&translate(&Options { lacking, ..Options::default() })));
+    }
+}
