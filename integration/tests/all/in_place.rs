@@ -94,3 +94,44 @@ fn a_source_that_must_exist_is_never_created() {
         assert!(!host.path("disk").exists(), "{mount}");
     }
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_renamed_directory_gets_no_second_writer() {
+    needs!("docker-registry", "skopeo");
+    let host = Host::start();
+    for project in ["blog", "other"] {
+        host.write(project, "volumes: ['./data:/data']", "");
+        fs::create_dir(host.path(project).join("data")).or_fail("data");
+        host.compose(project, "up -d --in_place", 0);
+    }
+    host.compose("blog", "exec -T db touch /data/rows", 0);
+
+    fs::rename(host.path("blog"), host.path("journal")).or_fail("blog");
+    let refused = host.compose("journal", "up -d --in_place", 1);
+    assert_contains(&refused.stderr, &["the stack blog still writes", "-p blog up -d --in_place --adopt"]);
+
+    host.run("compose -f journal/compose.yaml -p blog stop @").expect(0);
+    host.run("compose -f journal/compose.yaml -p blog up @ -d --in_place --adopt").expect(0);
+    assert_eq!(host.run("compose -p blog exec @ -T db ls /data").stdout, "rows\n");
+    host.run("compose -f journal/compose.yaml -p second up @ -d --in_place").expect(0);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn the_former_stack_of_a_renamed_project_starts_only_by_its_name() {
+    needs!("docker-registry", "skopeo");
+    let host = Host::start();
+    host.write("shop", "volumes: ['data:/state']", "volumes: {data: {}}");
+    host.compose("shop", "up -d", 0);
+    host.compose("shop", "down", 0);
+    host.run("volume export @ /shop/data data.tar").expect(0);
+    host.run("volume import @ /store/data data.tar").expect(0);
+    host.run("compose -f shop/compose.yaml -p store up @ -d").expect(0);
+    assert_contains(&host.compose("shop", "up -d", 1).stderr, &["now runs as store", "-p shop"]);
+
+    // From here on, the two are known to run side by side.
+    host.run("compose -f shop/compose.yaml -p shop up @ -d").expect(0);
+    host.compose("shop", "down", 0);
+    host.compose("shop", "up -d", 0);
+}

@@ -41,6 +41,7 @@ pub(crate) mod project_files;
 pub(crate) mod pull_secret;
 pub(crate) mod release;
 pub(crate) mod removal;
+mod renames;
 pub(crate) mod replica_volumes;
 pub(crate) mod requests;
 pub(crate) mod requirements;

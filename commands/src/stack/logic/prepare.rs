@@ -24,9 +24,9 @@ use super::snapshot::{Key, Snapshot};
 use super::source::Source;
 use super::{
     addresses, capacity, dockerenv, earlier_rules, firewall, in_place, mount_diff, mount_points, namesakes,
-    networks, outdated_secrets, placement, ports, privileges, pull_secret, replica_volumes, requirements,
-    restarts, routes, schedules, secrets, separate_jobs, separation, subnet, succession, unrecognized,
-    volume_owners,
+    networks, outdated_secrets, placement, ports, privileges, pull_secret, renames, replica_volumes,
+    requirements, restarts, routes, schedules, secrets, separate_jobs, separation, subnet, succession,
+    unrecognized, volume_owners,
 };
 use crate::stack::Findings;
 
@@ -48,12 +48,14 @@ pub(crate) fn plan(facts: &Facts, source: &Source, options: &Options) -> Step<(P
         ..options.with_stored(settings)
     };
     if source.project().is_some() {
+        renames::check_name(facts, &options)?;
         in_place::apply_flag(facts, &mut options)?;
     }
     let (mut plan, mut findings) = choose_mounts(facts, source, &options)?;
 
     in_place::check(facts, source, &plan, &mut findings)?;
     in_place::check_docker(facts, &plan, &options)?;
+    renames::check_directory(facts, &plan, &options)?;
     plan.remarks.extend(in_place::describe_copies(facts, &plan, &options));
     volume_owners::spare_foreign(facts, &mut plan.removal, &plan.stack)?;
     note_unlimited(&plan, &options, &mut findings);

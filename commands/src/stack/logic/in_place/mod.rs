@@ -133,12 +133,14 @@ fn check_move(facts: &Facts, options: &Options, old: &InPlace, new: &InPlace) ->
 }
 
 /// The stack's apps and scheduled services that aren't stopped.
-fn running(facts: &Facts) -> impl Iterator<Item = &Definition> {
+pub(super) fn running(facts: &Facts) -> impl Iterator<Item = &Definition> {
     let deployed =
         facts.snapshot.owned_by(&facts.name).map(move |key| &facts.snapshot.objects[key].definition);
-    deployed.filter(|definition| {
-        (definition.app().is_some() || definition.is_scheduled_service()) && !definition.is_stopped()
-    })
+    deployed.filter(|definition| is_running(definition))
+}
+
+pub(super) fn is_running(definition: &Definition) -> bool {
+    (definition.app().is_some() || definition.is_scheduled_service()) && !definition.is_stopped()
 }
 
 fn forbids_host_paths(facts: &Facts) -> bool {
