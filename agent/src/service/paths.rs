@@ -19,6 +19,7 @@
 //! provisioner/containers/<container>/volumes/<n>                   images that it has as volumes
 //! provisioner/roots/<id>                                           kept root of a replica, see `root_dirs`
 //! project_disks/<directory>                                        marks an in-place project that is a mount point
+//! fill_times/<workload>                                            the last permission to fill its host paths
 //! gpus/containers/<container>                                      the GPUs that it holds
 //! fetcher/containers/<container>                                   files on their way into a sandbox
 //! ```
@@ -74,6 +75,11 @@ impl Paths {
     /// The empty file that says that a disk was mounted at the directory of an in-place project.
     pub(crate) fn project_disk(&self, directory: &str) -> PathBuf {
         self.state_dir.join("project_disks").join(&*encode(directory))
+    }
+
+    /// The file with the last [`::api::labels::FILL_TIME_LABEL`] that a launch of this workload has used up.
+    pub(crate) fn fill_time(&self, workload: &str) -> PathBuf {
+        self.state_dir.join("fill_times").join(&*encode(workload))
     }
 
     pub fn work_dir(&self) -> &Path {

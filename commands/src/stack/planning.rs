@@ -1,5 +1,7 @@
 //! Makes the plan of a command: reads its flags and the facts, decides, and builds the images. No workload changes.
 
+use std::time::UNIX_EPOCH;
+
 use command_line::flags::Flags;
 use command_line::invocation::CommandError;
 use command_line::print::{self, visible};
@@ -10,8 +12,8 @@ use super::logic::build::{Building, Work};
 use super::logic::facts::Facts;
 use super::logic::options::{GivenSettings, Options};
 use super::logic::plan::Plan;
-use super::logic::prepare;
 use super::logic::source::Source;
+use super::logic::{prepare, restarts};
 use super::{Clients, PlanFlags, read};
 use crate::scheduler::definition::parse_amount;
 
@@ -72,7 +74,7 @@ pub(crate) async fn plan(
             Box::pin(read::siblings::note(&clients.master, &facts.name, record, &facts.origin)).await;
         }
 
-        let (plan, mut findings) =
+        let (mut plan, mut findings) =
             read::decide(clients, source, &mut facts, |facts| prepare::plan(facts, source, &options)).await?;
 
         if let Some(project) = source.project() {
@@ -92,6 +94,10 @@ pub(crate) async fn plan(
         }
         facts.snapshot.check_jobs(&plan.stack, options.prune)?;
         findings.report(options.strict)?;
+        if source.project().is_some() {
+            let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+            restarts::allow_filling(&mut plan, &facts.snapshot, now.as_secs_f64());
+        }
         return Ok((plan, facts));
     }
 }

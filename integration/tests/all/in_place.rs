@@ -135,3 +135,35 @@ fn the_former_stack_of_a_renamed_project_starts_only_by_its_name() {
     host.compose("shop", "down", 0);
     host.compose("shop", "up -d", 0);
 }
+
+#[test]
+#[ignore = "needs root"]
+fn an_empty_device_is_filled_only_when_its_service_is_created_or_changed() {
+    use std::os::unix::fs::MetadataExt as _;
+
+    needs!("docker-registry", "skopeo");
+    let host = Host::start();
+    let data = host.path("notes/data");
+    let volumes = "volumes: {data: {driver: local, driver_opts: {type: none, o: bind, device: ./data}}}";
+    let empty = || {
+        fs::remove_dir_all(&data).or_fail("data");
+        fs::create_dir(&data).or_fail("data");
+    };
+    let content = || (fs::read_dir(&data).or_fail("data").count(), data.metadata().or_fail("data").uid());
+    host.write("notes", "volumes: ['data:/state']", volumes);
+    fs::create_dir(&data).or_fail("data");
+    host.compose("notes", "up -d --in_place", 0);
+    assert_eq!(host.compose("notes", "exec -T db cat /state/settings", 0).stdout, "defaults");
+    assert_eq!(content(), (1, 33));
+    host.run("diff @ -f notes/compose.yaml").expect(0);
+
+    empty();
+    for line in ["restart", "stop", "up -d"] {
+        host.compose("notes", line, 0);
+        assert_eq!(content(), (0, 0), "{line}");
+    }
+
+    host.write("notes", "volumes: ['data:/state'], environment: [A=1]", volumes);
+    host.compose("notes", "up -d", 0);
+    assert_eq!(content(), (1, 33));
+}

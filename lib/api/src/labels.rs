@@ -43,6 +43,10 @@ pub const IN_PLACE_PREFIX: &str = "in_place:";
 pub const PROJECT_PATHS_LABEL: &str = "tepui.project_paths";
 /// The mount points of the host paths that a launch never creates, as a JSON array.
 pub const EXISTING_PATHS_LABEL: &str = "tepui.existing_paths";
+/// The mount points of the host paths that get the image's files if they are empty, as a JSON array.
+pub const FILLED_PATHS_LABEL: &str = "tepui.filled_paths";
+/// When `up` last created or changed a service with such paths, in seconds since 1970. Only the next launch fills them.
+pub const FILL_TIME_LABEL: &str = "tepui.fill_time";
 /// When instances that exit are restarted: `always`, `on-failure` or `no`, optionally with `:ATTEMPTS`.
 pub const RESTART_LABEL: &str = "TEPUI_RESTART";
 /// Counts the recreations of a Compose service without a change. As part of the definition they follow the order of

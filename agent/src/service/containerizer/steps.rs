@@ -218,6 +218,16 @@ impl Steps {
             };
             mounts = self.blocking(start, resolve).await?;
         }
+        if let Some((_, rootfs)) = image
+            && volumes::has_paths_to_fill(start)
+        {
+            let layers = volumes::layers_of(rootfs);
+            let fill = move |steps: &Steps, start: &Start| {
+                volumes::fill_host_paths(&steps.config, &steps.paths, start, &mounts.volumes, &layers);
+                Ok(mounts)
+            };
+            mounts = self.blocking(start, fill).await?;
+        }
         mounts.volumes.extend(image_volumes);
 
         let named_volumes = volumes::WantedNamedVolumes::of(start).map_err(invalid)?;

@@ -17,7 +17,7 @@ use super::plan::{Action, Plan};
 /// The field name of the artificial change that a restart or a recreation adds to a plan.
 pub(crate) const RESTART_FIELD: &str = "restarts";
 /// The counters belong to the deployed service, not to its files or releases.
-pub(crate) const COUNTER_LABELS: [&str; 2] = [GENERATION_LABEL, RESTARTS_LABEL];
+pub(crate) const COUNTER_LABELS: [&str; 3] = [GENERATION_LABEL, RESTARTS_LABEL, api::labels::FILL_TIME_LABEL];
 
 /// Whether a change only scales, stops or starts an app.
 pub(crate) fn is_scaling(FieldChange { field, .. }: &FieldChange) -> bool {
@@ -63,6 +63,22 @@ pub(crate) fn recreate(plan: &mut Plan, index: usize) {
     }
     if !action.replaces() {
         add_reason(action, "on request");
+    }
+}
+
+/// Lets the next launch of each service that the plan creates or changes fill its empty volumes with `o: bind`.
+pub(crate) fn allow_filling(plan: &mut Plan, snapshot: &super::snapshot::Snapshot, seconds: f64) {
+    for (object, action) in plan.stack.objects.iter_mut().zip(&plan.actions) {
+        let is_changed = match (action, snapshot.find(object)) {
+            (Action::Update(changes), Some(old)) => {
+                changes.iter().any(|change| !is_scaling(change) && change.field != RESTART_FIELD)
+                    && !keeps_files(action, &old.definition, &object.definition)
+            }
+            _ => action.is_change(),
+        };
+        if is_changed && object.definition.label(api::labels::FILLED_PATHS_LABEL).is_some() {
+            object.definition.set_label(api::labels::FILL_TIME_LABEL, &format!("{seconds:.3}"));
+        }
     }
 }
 
@@ -191,6 +207,6 @@ mod tests {
     fn a_service_without_kept_roots_restarts_by_its_generation() {
         let mut app = Definition::of_app(&json!({"labels": {GENERATION_LABEL: "2"}}));
         raise_restarts(&mut app);
-        assert_eq!(COUNTER_LABELS.map(|label| app.label(label)), [Some("3"), None]);
+        assert_eq!(COUNTER_LABELS.map(|label| app.label(label)), [Some("3"), None, None]);
     }
 }

@@ -77,6 +77,8 @@ fn service_labels(launch: &Launch) -> impl Iterator<Item = (String, String)> {
         IN_PLACE_LABEL,
         PROJECT_PATHS_LABEL,
         EXISTING_PATHS_LABEL,
+        api::labels::FILLED_PATHS_LABEL,
+        api::labels::FILL_TIME_LABEL,
         PROPAGATION_LABEL,
         STACK_LABEL,
         COPIED_LABEL,

@@ -60,7 +60,7 @@ pub enum Behaviour {
     SharedNetworks,
     /// `apparmor=unconfined` applies.
     AppArmorUnconfined,
-    /// A host path with `o: bind` or `create_host_path: false` is never created.
+    /// A host path with `o: bind` or `create_host_path: false` is never created, and an empty one with `o: bind` is filled.
     BindSources,
 }
 

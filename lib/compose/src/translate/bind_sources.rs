@@ -39,6 +39,12 @@ impl Builder<'_> {
         }
 
         self.mounts.existing.insert(target.to_owned());
+        let is_copied = node
+            .get("volume")
+            .is_none_or(|options| !options.flag("nocopy") && options.get("subpath").is_none());
+        if is_device(node) && mount.is_writable && is_copied {
+            self.mounts.filled.insert(target.to_owned());
+        }
     }
 }
 
@@ -72,6 +78,12 @@ volumes:
         let definition = translate(&Options::default());
         assert_eq!(definition.label(EXISTING_PATHS_LABEL), Some(r#"["/disk","/nocopy","/ro","/strict"]"#));
         assert!(is_applied(&definition));
+    }
+
+    #[test]
+    fn only_a_writable_device_without_nocopy_is_filled() {
+        let definition = translate(&Options::default());
+        assert_eq!(definition.label(api::labels::FILLED_PATHS_LABEL), Some(r#"["/disk"]"#));
     }
 
     #[test]

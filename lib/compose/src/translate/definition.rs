@@ -263,6 +263,9 @@ impl<'a> Workload<'a> {
         if !self.mounts.existing.is_empty() {
             set(api::labels::EXISTING_PATHS_LABEL, &json!(self.mounts.existing).to_string());
         }
+        if !self.mounts.filled.is_empty() {
+            set(api::labels::FILLED_PATHS_LABEL, &json!(self.mounts.filled).to_string());
+        }
         if let Some(targets) = &self.mounts.propagated {
             set(api::labels::PROPAGATION_LABEL, &json!(targets).to_string());
         }

@@ -88,6 +88,8 @@ pub(super) struct Mounts {
     pub in_place: BTreeSet<String>,
     /// The value of [`api::labels::EXISTING_PATHS_LABEL`].
     pub existing: BTreeSet<String>,
+    /// The value of [`api::labels::FILLED_PATHS_LABEL`].
+    pub filled: BTreeSet<String>,
     /// The value of [`api::labels::PROPAGATION_LABEL`].
     pub propagated: Option<BTreeSet<String>>,
 }

@@ -1,6 +1,7 @@
 //! The volumes step: resolves a task's volumes. Files of the host are allowed only where the operator permits them. The
 //! runtime mounts the volumes.
 
+mod fill;
 mod named;
 mod parse;
 mod persistent;
@@ -33,6 +34,7 @@ use crate::config::{Config, HostVolumes};
 use crate::logic::{Launch, LaunchFailure, Program};
 use crate::service::nested_sandboxes;
 use crate::service::paths::{CONTAINERS, Paths, TASKS};
+pub(super) use fill::{fill_host_paths, has_paths_to_fill};
 pub(super) use named::{ImageFacts, WantedNamedVolumes, layers_of};
 use parse::WantedVolume;
 pub(crate) use parse::{is_mounted_read_only, mounts_data, project_paths};
