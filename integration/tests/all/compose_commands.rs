@@ -53,7 +53,7 @@ fn runbook_commands_act_on_the_replicas_of_a_service() {
     assert_eq!(compose("exec -T app pwd", 0).stdout, "/\n");
     assert!(!compose("exec -T app true", 0).stderr.contains("older"));
     fs::write(file("conf/site"), "new").or_fail("site");
-    let warning = ["copy of /conf/site is older", "tepui compose up -d app"];
+    let warning = ["copy of /conf/site is older", "tepui compose -p tools up -d app"];
     let read = compose("exec -T app cat /conf/site", 0);
     assert_eq!(read.stdout, "old");
     assert_contains(&read.stderr, &warning);
