@@ -235,6 +235,21 @@ async fn the_explanation_of_an_app_names_its_closed_routes() {
         let stopped = client.send_request(&api, &request).await.unwrap();
         assert_eq!(String::from_utf8_lossy(&stopped.body).trim(), hosts);
     }
+
+    let routed = json!({"tepui.stack": "shop", "HAPROXY_0_VHOST": "a.b"});
+    for (id, instances, labels) in [
+        ("/shop/web", 1, routed.clone()),
+        ("/shop/stopped", 0, routed),
+        ("/shop/db", 1, json!({"tepui.stack": "shop"})),
+        ("/alone", 1, json!({"HAPROXY_0_VHOST": "a.b"})),
+    ] {
+        let app = json!({"id": id, "cmd": "run 1", "instances": instances, "labels": labels}).to_string();
+        let app = HttpRequest::post("/v2/apps", "application/json", app.into());
+        assert_eq!(client.send_request(&api, &app).await.unwrap().status, 201);
+    }
+    let request = HttpRequest::get("/overview/addresses?wanted=true");
+    let wanted = client.send_request(&api, &request).await.unwrap();
+    assert_eq!(String::from_utf8_lossy(&wanted.body).trim(), r#"["/shop/web"]"#);
     marathon.stop().await.unwrap();
     std::fs::remove_dir_all(directory).unwrap();
 }
