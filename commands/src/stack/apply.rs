@@ -52,7 +52,7 @@ use super::logic::services::ServiceSelection;
 pub use super::logic::single_run::Decisive;
 pub use super::logic::target::Wait;
 use super::planning;
-use super::read::{broken, files};
+use super::read::{broken, files, stand_in};
 use super::rollout::record::Lease;
 use super::rollout::{Outcome, prebuilt, release, secrets, teardown};
 use super::{Clients, PlanFlags, RunFlags, ServerFlags, rollback, rollout, with_timeout};
@@ -126,7 +126,7 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
 
     forbid_core_files();
     options.is_name_implied = project.name.is_none();
-    let source = files::read(project, &options.selection.named)?;
+    let mut source = files::read(project, &options.selection.named)?;
     let name = &source.name();
     if let Some(project) = source.project() {
         options.selection.respell(project);
@@ -134,6 +134,7 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
 
     block_on(async {
         let clients = Clients::connect(flags).await.map_err(|error| source.prefer_own_errors(error))?;
+        stand_in::keep(&clients, &mut source).await.map_err(failed)?;
         if request.uses_prebuilt
             && let Some(project) = source.project()
         {

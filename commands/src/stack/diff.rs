@@ -12,7 +12,7 @@ use command_line::process::forbid_core_files;
 use super::arguments::{self, args};
 use super::logic::options::Options;
 use super::planning;
-use super::read::files;
+use super::read::{files, stand_in};
 use super::{Clients, PlanFlags, ServerFlags};
 
 model::flags! {
@@ -43,9 +43,10 @@ fn compare(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&FLAGS, matches, Level::Command)?;
     let options = Options { is_diff: true, is_dry_run: true, ..Options::read(&flags)? };
     forbid_core_files();
-    let source = files::read(arguments::options(matches)?, &[])?;
+    let mut source = files::read(arguments::options(matches)?, &[])?;
     let (plan, _) = block_on(async {
         let clients = Clients::connect(&flags).await.map_err(|error| source.prefer_own_errors(error))?;
+        stand_in::keep(&clients, &mut source).await.map_err(failed)?;
         Box::pin(planning::plan(&clients, &source, &options)).await.map_err(failed)
     })?;
     match print::text(&plan.describe()).map_err(anyhow::Error::from) {

@@ -17,7 +17,7 @@ use super::logic::options::Options;
 use super::logic::services::ServiceSelection;
 use super::logic::target::Wait;
 use super::planning::plan;
-use super::read::files;
+use super::read::{files, stand_in};
 use super::rollout::record::Lease;
 use super::rollout::{self, prebuilt};
 use super::{Clients, warn};
@@ -43,7 +43,7 @@ pub(crate) fn prepare(
     let named = vec![service.to_owned()];
     let is_name_implied = project.name.is_none();
     forbid_core_files();
-    let source = files::read(project, &named)?;
+    let mut source = files::read(project, &named)?;
     let project = source.project().ok_or_else(|| usage("the files are not a Compose project"))?;
     if let Some(stand_in) = project.stand_in.as_ref().filter(|stand_in| stand_in.service == service) {
         return Err(failed(anyhow::anyhow!(
@@ -63,9 +63,13 @@ pub(crate) fn prepare(
     let code = block_on(async {
         let clients = Clients::connect(flags).await?;
         let lease = Lease::new(&clients.master, name).map_err(failed)?;
+        stand_in::keep(&clients, &mut source).await.map_err(failed)?;
         let work = async {
             lease.acquire(false).await?;
-            options.building.prebuilt = Box::pin(prebuilt::undeployed(&clients, project, &options)).await?;
+            if let Some(project) = source.project() {
+                options.building.prebuilt =
+                    Box::pin(prebuilt::undeployed(&clients, project, &options)).await?;
+            }
             let (mut plan, facts) = Box::pin(plan(&clients, &source, &options)).await?;
             let object = plan.stack.objects.iter().find(|object| service_ids.contains(&object.id));
             let object = object.context("the service is not in the stack")?.clone();

@@ -9,6 +9,7 @@ use crate::interpolate::Variables;
 use crate::node::Tag;
 use crate::project::{RESOURCES, references};
 use crate::source::Source;
+use crate::traefik::is_traefik;
 use crate::{Location, Map, Node, Project, Value};
 
 /// Moves the services and resources of `model` into a project that has its name and directory.
@@ -24,7 +25,7 @@ pub(crate) fn fill(
     project.secret_files =
         secrets.chain(env_files.filter_map(|file| file.text("path"))).map(PathBuf::from).collect();
 
-    for (name, service) in model.take_map("services") {
+    for (name, mut service) in model.take_map("services") {
         let service_profiles = service.list("profiles");
         let is_selected =
             |profile: &Node| profile.as_str().is_some_and(|profile| profiles.contains(&profile));
@@ -32,6 +33,11 @@ pub(crate) fn fill(
         {
             project.services.insert(name, service);
         } else {
+            if is_traefik(&service) {
+                add_env_files(&mut service, "label_file", "labels", variables, source);
+                add_defaults(&mut service, &project.directory);
+                project.inactive_traefiks.insert(name.clone(), service);
+            }
             project.disabled.insert(name);
         }
     }

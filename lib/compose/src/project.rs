@@ -32,6 +32,8 @@ pub struct Project {
     pub configs: Map,
     /// The names of the other services. Optional dependencies may name them.
     pub disabled: BTreeSet<String>,
+    /// Those of them that are a Traefik for which the ingress can stand in. They lack the variables of their env files.
+    pub inactive_traefiks: Map,
     /// The variables of the shell and of `.env`, from which secrets and configs can take their content.
     pub environment: BTreeMap<String, String>,
     /// The files of all secrets, and all env files.

@@ -11,6 +11,7 @@ use model::stacks::{
     StackRecord, StackRequest, StackResult, StackSettings,
 };
 use model::{CowMap, Moment, Timestamp};
+use routing::STAND_IN_KEY;
 use security::access::Path;
 
 use super::call_error::CallError;
@@ -316,15 +317,15 @@ fn renew_or_take_lease(
     }
 }
 
-/// The settings that outlive a deleted stack: its volumes, images and hosts, and what belongs to those.
+/// The settings that outlive a deleted stack: its volumes, images and hosts, what belongs to those, and its Traefik.
 fn surviving_settings(settings: StackSettings) -> StackSettings {
-    if !settings.outlasts_stack() {
+    if !settings.outlasts_stack() && !settings.legacy.contains_key(STAND_IN_KEY) {
         return StackSettings::default();
     }
 
     let StackSettings { mut legacy, volumes, images, mut pulled, hosts, mut addresses, mut mounts, .. } =
         settings;
-    legacy.retain(|key, _| key == DOCKERENV_KEY);
+    legacy.retain(|key, _| key == DOCKERENV_KEY || key == STAND_IN_KEY);
     if volumes.is_empty() && hosts.is_empty() {
         addresses.clear();
         mounts.clear();
@@ -447,6 +448,18 @@ mod tests {
             assert!(send(table, 1.0, "anna", change));
         }
         assert!(table.is_empty());
+    }
+
+    #[test]
+    fn a_replaced_traefik_outlasts_a_deletion() {
+        let table = &mut StackTable::new();
+        let legacy = [(STAND_IN_KEY.to_owned(), "proxy".to_owned())].into();
+        let settings = StackSettings { legacy, ..StackSettings::default() };
+        let begin = StackChange::Begin { origin: Origin::default(), settings: settings.clone() };
+        for change in [StackChange::Acquire, begin, StackChange::Delete([].into())] {
+            assert!(send(table, 0.0, "anna", change));
+        }
+        assert_eq!(table.get("shop").unwrap().settings, settings);
     }
 
     #[test]

@@ -126,6 +126,7 @@ pub(crate) fn as_deployed(project: &Project, snapshot: &Snapshot) -> EarlierServ
 
 /// The services that lack a behaviour and may be unchanged. Notes in the settings what shows their later edits.
 pub(crate) fn candidates(project: &Project, snapshot: &Snapshot, options: &mut Options) -> Unchanged {
+    super::routes::record_stand_in(project, &mut options.settings);
     let record = &mut options.settings.legacy;
     let missing = added_behaviours::find_missing(project, snapshot, record);
     let mut unchanged =

@@ -4,12 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::definition::{AppDefinition, Definition, Network, Port};
-use compose::traefik::StandIn;
+use compose::traefik::{self, StandIn};
 use compose::translate::ids;
+use compose::{Node, Project};
+use model::stacks::StackSettings;
+use routing::STAND_IN_KEY;
 use routing::labels::{self, Exposures, RouteAddress, SERVICE_PORTS, TaskPort, TaskPorts};
 use routing::warning::RouteWarning;
 use serde_json::Value;
 
+use super::earlier_rules::find_deployed;
 use super::plan::Plan;
 use super::snapshot::{Key, Snapshot};
 use crate::stack::Findings;
@@ -83,6 +87,54 @@ pub(crate) fn announce(stand_in: &StandIn, plan: &mut Plan, snapshot: &Snapshot,
     } else {
         plan.remarks.push(format!("{stack}: {remark}"));
     }
+}
+
+/// Notes in the settings for which Traefik service the ingress stands in, if any.
+pub(super) fn record_stand_in(project: &Project, settings: &mut StackSettings) {
+    match &project.stand_in {
+        Some(stand_in) => settings.legacy.insert(STAND_IN_KEY.to_owned(), stand_in.service.clone()),
+        None => settings.legacy.remove(STAND_IN_KEY),
+    };
+}
+
+/// The project with the settings of a Traefik whose profile isn't active, if they have been applied before. On Docker that
+/// Traefik would still be running, and what it hides would stay hidden.
+pub(crate) fn with_applied_traefik(
+    project: &Project,
+    settings: &StackSettings,
+    snapshot: &Snapshot,
+) -> Option<Project> {
+    if let Some(name) = settings.legacy.get(STAND_IN_KEY) {
+        return traefik::with_inactive(project, name);
+    }
+
+    // Earlier releases kept no record, so the deployed labels must tell.
+    let mut candidates =
+        project.inactive_traefiks.keys().filter_map(|name| traefik::with_inactive(project, name));
+    candidates.find(|adapted| is_deployed_as(adapted, project, snapshot))
+}
+
+/// Whether some service is deployed with the labels of `adapted`, and none with the different ones of `plain`.
+fn is_deployed_as(adapted: &Project, plain: &Project, snapshot: &Snapshot) -> bool {
+    let mut is_adapted = false;
+    for (name, deployed) in find_deployed(plain, snapshot) {
+        let [before, after] = [plain, adapted].map(|project| &project.services[&name]);
+        let label = |service: &Node, key: &str| Some(service.find(&["labels", key])?.as_str()?.to_owned());
+        let mut changed: Vec<&str> =
+            before.map("labels").chain(after.map("labels")).map(|(key, _)| key).collect();
+        changed.retain(|key| label(before, key) != label(after, key));
+        if changed.is_empty() {
+            continue;
+        }
+
+        let has_labels_of =
+            |service| changed.iter().all(|key| deployed.label(key) == label(service, key).as_deref());
+        if has_labels_of(before) {
+            return false;
+        }
+        is_adapted |= has_labels_of(after);
+    }
+    is_adapted
 }
 
 /// The remarks on a task's labels, and one for each of its restrictions that no task of the `project` uses.

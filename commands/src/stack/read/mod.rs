@@ -22,5 +22,6 @@ pub(crate) mod release;
 pub(crate) mod secrets;
 pub(crate) mod siblings;
 mod snapshot;
+pub(crate) mod stand_in;
 
 pub(crate) use facts::{decide, facts};

@@ -25,10 +25,11 @@ pub(crate) async fn store(
     services: &[String],
 ) -> anyhow::Result<BTreeMap<String, Definition>> {
     let master = &clients.master;
-    let Ok(source) = read::files::read(files.clone(), services) else {
+    let Ok(mut source) = read::files::read(files.clone(), services) else {
         warn("the services restart with their deployed files, since the project can't be read");
         return Ok(BTreeMap::new());
     };
+    read::stand_in::keep(clients, &mut source).await?;
     let Some(project) = source.project() else { return Ok(BTreeMap::new()) };
     let mut facts = Box::pin(read::facts(clients, &source, false)).await?;
     // Without a record, the directory of the last apply is unknown, so no files are sent.

@@ -86,13 +86,27 @@ pub fn stand_in(project: &mut Project) {
     project.stand_in = Some(StandIn { service: name, at: traefik.at, remark, labels });
 }
 
+/// The project as [`stand_in`] leaves it if this Traefik service is active, although its profile isn't. `None` if there is
+/// no such service, or another Traefik is active.
+pub fn with_inactive(project: &Project, name: &str) -> Option<Project> {
+    let traefik = project.inactive_traefiks.get(name)?;
+    if project.stand_in.is_some() || project.services.values().any(is_traefik) {
+        return None;
+    }
+
+    let mut project = project.clone();
+    project.services.insert(name.to_owned(), traefik.clone());
+    stand_in(&mut project);
+    Some(project)
+}
+
 /// Whether a host path is the socket of a container engine.
 pub(crate) fn is_engine_socket(path: &Path) -> bool {
     path.ends_with("docker.sock") || path.ends_with("podman.sock")
 }
 
 /// Without the socket, Traefik runs like any other service.
-fn is_traefik(service: &Node) -> bool {
+pub(crate) fn is_traefik(service: &Node) -> bool {
     let image = service.text("image").unwrap_or_default();
     let name = image.rsplit('/').next().and_then(|last| last.split([':', '@']).next());
     let mut sources = service.list("volumes").iter().filter_map(|mount| mount.text("source"));
