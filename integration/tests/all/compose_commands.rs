@@ -143,6 +143,11 @@ fn assert_project_runs_in_place(dev: &Dev, image: &str, compose: &dyn Fn(&str, i
 
     assert_contains(&compose("up -d", 0).stderr, &["./out stays in a copy", "--in_place"]);
     compose("exec -T db touch /out/copied", 0);
+    let dump = compose("run -T -v ./backup:/backup db touch /backup/dump", 0);
+    assert_contains(&dump.stderr, &["`tepui volume export /dumps/bind.backup FILE.tar`"]);
+    let export = format!("volume export --master={} /dumps/bind.backup", dev.master);
+    run(dev, &format!("{export} {}", file("dump.tar").display()), 0);
+    assert!(fs::read(file("dump.tar")).or_fail("dump.tar").windows(5).any(|name| name == b"/dump"));
     assert_contains(&compose("up -d --in_place", 1).stderr, &["tepui volume export /dumps/bind.out"]);
     run(dev, &format!("delete --master={} -p dumps --volumes --yes", dev.master), 0);
 

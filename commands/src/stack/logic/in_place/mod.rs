@@ -331,6 +331,7 @@ pub(crate) fn check_release(
 pub(crate) fn describe_copies(facts: &Facts, plan: &Plan, options: &Options) -> Option<String> {
     let Facts { name, snapshot, .. } = facts;
     let mut sources = BTreeSet::new();
+    let mut exports = BTreeSet::new();
     for mount in plan.stack.mounts.iter().flatten().filter(|mount| mount.is_writable) {
         let MountPlace::Volume { volume, .. } = &mount.place else { continue };
         let service_ids = ids(name, &mount.service);
@@ -347,16 +348,20 @@ pub(crate) fn describe_copies(facts: &Facts, plan: &Plan, options: &Options) -> 
         };
         if is_due {
             sources.insert(mount.name.as_str());
+            exports.insert(format!("`tepui volume export {volume} FILE.tar`"));
         }
     }
     if sources.is_empty() {
         return None;
     }
 
-    let advice = if forbids_host_paths(facts) {
-        "`tepui compose cp` fetches files"
+    // `compose cp` reaches only the mounts of a running service.
+    let advice = if options.is_one_off {
+        format!("fetch it with {}", Vec::from_iter(exports).join(" and "))
+    } else if forbids_host_paths(facts) {
+        "`tepui compose cp` fetches files".to_owned()
     } else {
-        "on an agent's host, `up --in_place` mounts the real files"
+        "on an agent's host, `up --in_place` mounts the real files".to_owned()
     };
     let sources = Vec::from_iter(sources).join(", ");
     Some(format!(
