@@ -172,6 +172,11 @@ fn compare(state: &mut State, agent: &str, volume: &VolumeRef, found: u64) {
     let Some(copy) = state.volumes.identify(agent, volume) else { return };
     let known = state.volumes.find_mark(agent, volume).cloned();
     let expected = known.as_ref().map(|known| known.mark);
+    // A restore or import in place keeps the copy's id, and raises its mark.
+    let has_new_data = Some(found) > expected
+        && state.volumes.operations().any(|operation| {
+            operation.is_running() && operation.plan.parts.iter().any(|part| part.volume == *volume)
+        });
     let record = MarkRecord {
         volume: volume.clone(),
         copy: copy.to_owned(),
@@ -179,7 +184,7 @@ fn compare(state: &mut State, agent: &str, volume: &VolumeRef, found: u64) {
         mark: found.max(expected.unwrap_or(0)),
         is_reverted: is_reverted(expected, Some(found)),
         is_agent_removed: false,
-        newer_backup: known.as_ref().and_then(|known| known.newer_backup),
+        newer_backup: if has_new_data { None } else { known.as_ref().and_then(|known| known.newer_backup) },
     };
 
     // A snapshot with memory brings its tasks back, whose further writes a restore would discard.
@@ -304,7 +309,7 @@ pub(super) fn problems(state: &State) -> Vec<Problem> {
     table.reverted().filter(exists).map(|record| describe(state, record)).chain(warnings).collect()
 }
 
-/// The warning about a [`NewerBackup`], until a restore replaces the copy or the notice expires.
+/// The warning about a [`NewerBackup`], until the volume is restored or the notice expires.
 fn describe_newer_backup(state: &State, record: &MarkRecord) -> Option<Problem> {
     let MarkRecord { volume, agent_id, .. } = record;
     let table = &state.volumes;

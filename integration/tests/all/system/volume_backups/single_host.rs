@@ -65,4 +65,5 @@ fn lost_packs_fail_a_backup_and_a_revert_is_reported() {
 
     user.run(&format!("tepui volume restore /shop/data --backup={newer} --yes"));
     assert_eq!(user.run("tepui volume export /shop/data | tar -xO ./table"), "later");
+    site.wait_for(REVERTS, |output| output.stdout.is_empty());
 }
