@@ -77,6 +77,9 @@ impl Cluster {
         };
         let mut project = compose::load(&files).unwrap();
         compose::traefik::stand_in(&mut project);
+        let settings = self.facts.record.clone().unwrap_or_default().settings;
+        let project =
+            super::routes::with_applied_traefik(&project, &settings, &self.facts.snapshot).unwrap_or(project);
         let source = Source::Compose(Box::new(project));
 
         while self.asked.len() < 30 {
@@ -186,6 +189,41 @@ fn ingress_stands_in_only_for_a_traefik_that_is_not_deployed() {
         let (_, findings) = Cluster::new().plan(&yaml, &Options::default()).unwrap();
         assert_eq!(errors(&findings).contains("it prefers traefik.http.routers.b"), is_refused);
     }
+}
+
+#[test]
+fn settings_of_a_traefik_stay_once_applied_whatever_the_profiles() {
+    let admin =
+        "services:\n  admin: {image: a, expose: [80], labels: ['traefik.http.routers.a.rule=Host(`x`)']}\n";
+    let with = |keys: &str| {
+        format!(
+            "{admin}  proxy: {{image: 'traefik:3', command: --providers.docker.exposedbydefault=false, \
+             ports: ['80:80'], volumes: ['/run/docker.sock:/run/docker.sock'], {keys}}}"
+        )
+    };
+    let active = with("profiles: []");
+    let inactive = with("profiles: [proxy]");
+    // Whether the page is public, and whether the record names the Traefik.
+    let outcome = |mut cluster: Cluster, yaml: &str| {
+        let (plan, _) = cluster.plan(yaml, &Options::default()).unwrap();
+        let mut definitions = plan.stack.objects.iter().map(|object| &object.definition);
+        let is_public =
+            definitions.any(|definition| definition.label("traefik.http.routers.a.rule").is_some());
+        (is_public, plan.settings.legacy.contains_key(routing::STAND_IN_KEY))
+    };
+
+    assert_eq!(outcome(Cluster::new(), &inactive), (true, false));
+    assert_eq!(outcome(Cluster::running(&inactive), &inactive), (true, false));
+    assert_eq!(outcome(Cluster::running(&active), &inactive), (false, true));
+    assert_eq!(outcome(Cluster::running(&active), admin), (true, false));
+
+    let mut after_down = Cluster::new();
+    after_down.facts.record = Cluster::running(&active).facts.record;
+    assert_eq!(outcome(after_down, &inactive), (false, true));
+
+    let mut unrecorded = Cluster::running(&active);
+    unrecorded.facts.record.as_mut().unwrap().settings.legacy.remove(routing::STAND_IN_KEY);
+    assert_eq!(outcome(unrecorded, &inactive), (false, true));
 }
 
 #[test]
