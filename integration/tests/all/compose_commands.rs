@@ -148,6 +148,7 @@ fn assert_project_runs_in_place(dev: &Dev, image: &str, compose: &dyn Fn(&str, i
     let export = format!("volume export --master={} /dumps/bind.backup", dev.master);
     run(dev, &format!("{export} {}", file("dump.tar").display()), 0);
     assert!(fs::read(file("dump.tar")).or_fail("dump.tar").windows(5).any(|name| name == b"/dump"));
+    run(dev, &format!("volume delete --master={} /dumps/bind.backup --yes", dev.master), 0);
     assert_contains(&compose("up -d --in_place", 1).stderr, &["tepui volume export /dumps/bind.out"]);
     run(dev, &format!("delete --master={} -p dumps --volumes --yes", dev.master), 0);
 
