@@ -1,7 +1,7 @@
 //! Picks the container that the kernel should kill first when the containers are about to reach their common limit.
 //!
 //! The kernel compares single processes, so a pool of small workers never looks large, and a leak looks smaller than a
-//! database. Here whole containers are compared. While they have room nobody is picked, so that a command on the host
+//! database. Here whole containers are compared. While they have room none is picked, so that a command on the host
 //! that takes all memory is killed itself.
 //!
 //! With a limit of 800 MB, a pick is made above 700 MB, or at 500 MB if the last second has added over 200. A database

@@ -65,7 +65,7 @@ impl RuleChanges {
 pub fn warn_about_takeover(path: &Path, policy: &WorkloadPolicy) {
     if let Some((first, second)) = policy.takeover_rules() {
         print::note(visible(&format!(
-            "warning: with {first} and {second}, whoever may edit {path} is root on the agents; undo that with `tepui policy \
+            "warning: with {first} and {second}, any editor of {path} is root on the agents; undo that with `tepui policy \
              set {path} --deny={}`, and run such workloads at a path that only admins edit",
             Rule::HostUsers
         )));
