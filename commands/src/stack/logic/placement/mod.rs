@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::definition::Definition;
+use api::labels::EXISTING_PATHS_LABEL;
 use client::Agent;
 use compose::stack::{Object, PlacementSet, Stack};
 use model::overview::FieldChange;
@@ -410,7 +411,7 @@ impl<'a> Placer<'a> {
                 if self.hosts.find(state, path) == Some(HostPath::Missing)
                     && !matches!(path, "/etc/localtime" | "/etc/timezone")
                 {
-                    note(format!("{id}: {host} has no {path}, so an empty directory is mounted"));
+                    note(format!("{id}: {host} has no {path}, so {}", effect_of_missing(member, path)));
                 }
             }
 
@@ -566,6 +567,18 @@ impl<'a> Placer<'a> {
 /// Whether the agent meets the set's placement constraints.
 fn accepts(set: &PlacementSet, state: &AgentState) -> bool {
     state.agent.meets_all(&set.constraints)
+}
+
+/// What happens at a launch while this read-only host path is missing.
+fn effect_of_missing(Object { definition, .. }: &Object, path: &str) -> &'static str {
+    let label = definition.label(EXISTING_PATHS_LABEL).unwrap_or_default();
+    let targets: Vec<String> = serde_json::from_str(label).unwrap_or_default();
+    let mut mounts = definition.volumes().iter().filter(|volume| volume.host_path.as_str() == path);
+    if mounts.any(|volume| targets.contains(&volume.container_path.text())) {
+        "it can't start"
+    } else {
+        "an empty directory is mounted"
+    }
 }
 
 fn excluded(state: &AgentState) -> PlacementError {
