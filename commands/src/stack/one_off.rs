@@ -75,6 +75,8 @@ pub(crate) fn prepare(
             let object = object.context("the service is not in the stack")?.clone();
             plan.skipped.insert(object.id.clone());
             plan.former_kinds.retain(|key| !service_ids.contains(&key.id));
+            plan.predecessors.retain(|old| !service_ids.contains(&old.stop.key.id));
+            plan.blockers.retain(|stop| !service_ids.contains(&stop.key.id));
 
             let is_built = plan.stack.builds.iter().any(|build| build.users.contains(service));
             let deployed = facts.snapshot.find(&object).map(|deployed| deployed.definition.image());

@@ -165,7 +165,7 @@ pub(crate) fn check(facts: &Facts, plan: &Plan, findings: &mut Findings) -> Step
     let demands: Vec<Demand<'_>> = demands.filter(is_known).collect();
 
     let stops = plan.predecessors.iter().map(|old| &old.stop).chain(&plan.blockers);
-    let stopped = stops.map(|stop| &stop.key).chain(&plan.former_kinds);
+    let stopped = stops.map(|stop| &stop.key).chain(plan.deleted_first());
     let stopped: Vec<&App> = stopped.filter_map(|key| find(&key.id)).collect();
 
     for quota in &capacity.roles {

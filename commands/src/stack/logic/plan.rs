@@ -97,8 +97,11 @@ pub(crate) struct Plan {
     pub predecessors: Vec<Predecessor>,
     pub removal: Removal,
     /// The former apps of services that are jobs now, and the reverse, and the scheduled services that a rollback
-    /// removes. They are deleted first.
+    /// removes.
     pub former_kinds: Vec<Key>,
+    /// The former kinds of services that gain or lose a schedule, by the id of their replacement. Each works until that is
+    /// sent, so that a failed deploy leaves one of the two.
+    pub handovers: BTreeMap<String, Key>,
     /// The ids of the objects that the command isn't about.
     pub skipped: BTreeSet<String>,
     /// By the id of a Compose service, the ids of those that it requires. Definitions don't tell that of jobs.
@@ -134,6 +137,11 @@ impl Plan {
     pub fn is_independent(&self, object: &Object) -> bool {
         self.dependencies.get(&object.id).is_none_or(BTreeSet::is_empty)
             && !self.actions.iter().any(|action| matches!(action, Action::Update(_)))
+    }
+
+    /// The former kinds that are deleted before anything is deployed.
+    pub fn deleted_first(&self) -> impl Iterator<Item = &Key> {
+        self.former_kinds.iter().filter(|key| self.handovers.values().all(|kept| kept != *key))
     }
 
     pub fn has_changes(&self) -> bool {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::bail;
 use command_line::print::visible;
 use compose::Location;
-use compose::stack::Stack;
+use compose::stack::{Kind, Stack};
 use compose::translate::{self, Earlier};
 use model::overview::FieldChange;
 use model::secrets::SecretPath;
@@ -334,6 +334,9 @@ fn add_removals(
     }
 
     plan.predecessors = succession::predecessors(stack, snapshot, &leftovers, options.prune, findings);
+    let former_apps: Vec<Key> =
+        plan.handovers.values().filter(|key| key.kind == Kind::App).cloned().collect();
+    plan.predecessors.extend(succession::predecessors(stack, snapshot, &former_apps, true, findings));
     if !options.prune {
         let reported = leftovers.drain(..).filter(|key| !snapshot.objects[key].is_stopped());
         let note =
@@ -345,7 +348,8 @@ fn add_removals(
     plan.job_order = plan::order_jobs(stack, snapshot, &leftovers, findings);
     let running = plan::running(stack, snapshot);
     let is_blocker = |key: &&Key| running.iter().any(|deployment| deployment.affects(&key.id));
-    plan.blockers = leftovers.iter().filter(is_blocker).map(|key| Stop::of(key, snapshot)).collect();
+    plan.blockers =
+        leftovers.iter().chain(&former_apps).filter(is_blocker).map(|key| Stop::of(key, snapshot)).collect();
 
     let selection = Selection { keys: leftovers, stack, is_stack_kept: true, destroys: options.volumes };
     plan.removal = Removal::plan(&selection, snapshot, agents);

@@ -12,7 +12,7 @@ use model::networks::IP_ADDRESS;
 
 use super::plan::{Action, Plan};
 use super::restarts::{COUNTER_LABELS, recreate, restart, restart_if_unchanged};
-use super::snapshot::{Deployed, Key, Snapshot};
+use super::snapshot::{Key, Snapshot};
 
 /// The services that a command is about.
 #[derive(Clone, Debug, Default)]
@@ -130,7 +130,12 @@ impl ServiceSelection {
             plan.dependencies.insert(object.id.clone(), required.collect());
 
             let other_kind = other_kind(&plan.stack, name, index);
-            if snapshot.objects.get(&other_kind).and_then(Deployed::owner) == Some(&plan.stack.name) {
+            if let Some(former) = snapshot.objects.get(&other_kind)
+                && former.owner() == Some(&plan.stack.name)
+            {
+                if object.definition.is_scheduled_service() || former.definition.is_scheduled_service() {
+                    plan.handovers.insert(object.id.clone(), other_kind.clone());
+                }
                 plan.former_kinds.push(other_kind);
             }
 

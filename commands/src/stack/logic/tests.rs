@@ -257,6 +257,39 @@ fn scaling_to_zero_suspends_a_schedule() {
 }
 
 #[test]
+fn service_that_gains_or_loses_a_schedule_works_until_it_is_replaced() {
+    let project = |keys: &str| format!("services: {{mailer: {{image: 'app:1', {keys}}}}}");
+    let plan = |old: &str, new: &str| {
+        Cluster::running(&project(old)).plan(&project(new), &Options::default()).unwrap().0
+    };
+    let schedule = "x-tepui-schedule: '@daily'";
+
+    for (old, new, id, former) in [
+        ("", schedule, "shop-mailer", Key::new(Kind::App, "/shop/mailer")),
+        (schedule, "", "/shop/mailer", Key::new(Kind::Job, "shop-mailer")),
+    ] {
+        let plan = plan(old, new);
+        assert_eq!(plan.handovers[id], former);
+        assert!(plan.deleted_first().next().is_none() && plan.predecessors.is_empty());
+    }
+
+    assert_eq!(plan("", "deploy: {mode: replicated-job}").deleted_first().count(), 1);
+}
+
+#[test]
+fn app_that_gains_a_schedule_stops_before_another_takes_its_volume() {
+    let scheduled = SHOP
+        .replace("volumes: ['data:/data']", "x-tepui-schedule: '@daily'")
+        .replace("web: {", "store: {volumes: ['data:/data'], ");
+    let (plan, _) = Cluster::running(SHOP).plan(&scheduled, &Options::default()).unwrap();
+    assert!(
+        plan.describe().contains("~ app /shop/db: stops before /shop/store starts"),
+        "{}",
+        plan.describe()
+    );
+}
+
+#[test]
 fn external_volume_must_exist() {
     let yaml = SHOP.replace("data: {}", "data: {external: true}");
     let (plan, findings) = Cluster::new().plan(&yaml, &Options::default()).unwrap();

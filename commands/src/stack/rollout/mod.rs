@@ -142,16 +142,14 @@ async fn run_guarding(
     }
     create_resources(clients, plan).await?;
 
-    Box::pin(teardown::delete_workloads(clients, name, &plan.former_kinds)).await?;
-    for app in plan.former_kinds.iter().filter(|key| key.kind == Kind::App) {
-        print::note(format_args!("{}: is removed; if this deploy fails, its job may not exist yet", app.id));
-    }
+    let obsolete: Vec<Key> = plan.deleted_first().cloned().collect();
+    Box::pin(teardown::delete_workloads(clients, name, &obsolete)).await?;
 
     // A scheduled service must not run rejected code: it is reverted before the apps, and updated only after them.
     let (first, last): (Vec<Step<'_>>, Vec<Step<'_>>) = selected(plan)
         .filter(|(job, _)| job.definition.is_scheduled_service())
         .partition(|(job, _)| plan.is_rollback || plan.is_independent(job));
-    send_scheduled(&clients.chronos, &first).await?;
+    Box::pin(send_scheduled(clients, plan, &first)).await?;
 
     for app in &plan.blockers {
         Box::pin(teardown::stop(marathon, app))
@@ -173,7 +171,7 @@ async fn run_guarding(
         ));
     }
 
-    send_scheduled(&clients.chronos, &recovery.admit(last)).await?;
+    Box::pin(send_scheduled(clients, plan, &recovery.admit(last))).await?;
 
     let has_rerun_jobs = reruns && selected(plan).any(|(object, _)| object.one_shot);
     Ok(Outcome {
@@ -196,6 +194,13 @@ async fn stop_predecessors(
         print::note(format_args!("{}: stops first, to free its volumes and ports", stop.key.id));
     }
     watch::stopped(marathon, stack, predecessors.iter().map(|old| old.stop.key.id.as_str()).collect()).await
+}
+
+/// Deletes the apps and jobs that these steps replace with the other kind.
+async fn delete_former_kinds(clients: &Clients, plan: &Plan, steps: &[Step<'_>]) -> anyhow::Result<()> {
+    let former: Vec<Key> =
+        steps.iter().filter_map(|(object, _)| plan.handovers.get(&object.id)).cloned().collect();
+    Box::pin(teardown::delete_workloads(clients, &plan.stack.name, &former)).await
 }
 
 /// The steps of the objects that the command is about.
@@ -302,7 +307,10 @@ fn early_starters(plan: &Plan) -> Vec<PathId> {
 }
 
 /// Sends the changed scheduled services. A run in progress finishes with its old definition.
-async fn send_scheduled(chronos: &Chronos, steps: &[Step<'_>]) -> anyhow::Result<()> {
+async fn send_scheduled(clients: &Clients, plan: &Plan, steps: &[Step<'_>]) -> anyhow::Result<()> {
+    Box::pin(delete_former_kinds(clients, plan, steps)).await?;
+
+    let chronos = &clients.chronos;
     for (job, action) in steps {
         if action.is_change() {
             let body = job.definition.to_json();

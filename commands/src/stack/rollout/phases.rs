@@ -8,7 +8,8 @@ use compose::stack::Kind;
 
 use super::recovery::Recovery;
 use super::{
-    Started, Step, deploy, early_starters, host_network, run_jobs, selected, stop_predecessors, watch,
+    Started, Step, delete_former_kinds, deploy, early_starters, host_network, run_jobs, selected,
+    stop_predecessors, watch,
 };
 use crate::stack::Clients;
 use crate::stack::logic::broken::Need;
@@ -102,6 +103,7 @@ impl<'a> Phases<'a> {
         };
         let due: Vec<&Predecessor> = self.predecessors.extract_if(.., is_due).collect();
         Box::pin(stop_predecessors(&self.clients.marathon, &self.plan.stack.name, &due)).await?;
+        Box::pin(delete_former_kinds(self.clients, self.plan, steps)).await?;
 
         Box::pin(deploy(&mut self.feed, self.plan, steps, self.reruns)).await
     }

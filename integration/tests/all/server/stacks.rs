@@ -59,6 +59,31 @@ services:
 volumes: {data: }
 ";
 
+const MAIL: &str = r"x-common: &common {image: 'IMAGE', mem_limit: 32m, stop_signal: SIGKILL}
+services:
+  migrate: {<<: *common, command: '${MIGRATION:-true}'}
+  sender: {<<: *common, command: sleep 999, depends_on: {migrate: {condition: service_completed_successfully}}}
+";
+
+/// A service gains a schedule and loses it again. Each time, the first deploy fails before it reaches the service.
+fn check_changes_of_kind(site: &Site) {
+    let user = &site.user;
+    let kinds = || user.run("{ tepui app list; tepui job list; } | grep -o '[/a-z-]*sender'");
+    user.run("tepui apply -f mail/compose.yaml");
+    user.run("echo \"services: {sender: {x-tepui-schedule: '30 2 29 2 *'}}\" >mail/schedule.yaml");
+
+    for (files, old, new) in [
+        ("-f mail/compose.yaml -f mail/schedule.yaml", "/mail/sender", "mail-sender"),
+        ("-f mail/compose.yaml", "mail-sender", "/mail/sender"),
+    ] {
+        user.try_run(&format!("MIGRATION=false tepui apply {files}")).expect(1);
+        assert_eq!(kinds(), old);
+        user.run(&format!("tepui apply {files}"));
+        assert_eq!(kinds(), new);
+    }
+    user.run("tepui delete -p mail");
+}
+
 /// The database fails before a deploy that doesn't change it, and keeps failing.
 fn check_deploys_beside_a_broken_service(site: &Site) {
     let user = &site.user;
@@ -149,12 +174,13 @@ fn applies_take_turns_refuse_early_and_succeed_only_if_the_stack_works() {
     let user = &site.user;
     user.run(&start_first_server(&mut server, &start).login);
     site.wait_until_healthy(Size { servers: 1, agents: 1 });
-    user.run("mkdir -p shop other/shop news blog");
+    user.run("mkdir -p shop other/shop news blog mail");
     for (path, text) in [
         ("shop/compose.yaml", SHOP),
         ("other/shop/compose.yaml", OTHER),
         ("news/compose.yaml", NEWS),
         ("blog/compose.yaml", BLOG),
+        ("mail/compose.yaml", MAIL),
     ] {
         fs::write(user.path(path), text.replace("IMAGE", &format!("oci:{}", image.display()))).or_fail(path);
     }
@@ -199,6 +225,7 @@ fn applies_take_turns_refuse_early_and_succeed_only_if_the_stack_works() {
     assert_eq!(site.api(&server, "/mesos/stacks?name=shop").send().text, r#"{"stacks":[]}"#);
 
     check_rollbacks(&site);
+    check_changes_of_kind(&site);
     check_deploys_beside_a_broken_service(&site);
     super::history::check_eviction(&site, &server);
 }
