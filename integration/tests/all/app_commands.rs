@@ -30,6 +30,11 @@ pub struct Dev {
 impl Dev {
     #[track_caller]
     pub fn start() -> Dev {
+        Dev::start_with(&[])
+    }
+
+    #[track_caller]
+    pub fn start_with(flags: &[&str]) -> Dev {
         let env = TestEnv::new();
         let scope = Scope {
             cgroups_root: env.name().to_owned(),
@@ -42,7 +47,7 @@ impl Dev {
         let mut command = pdeathsig_command(binary());
         command.args(["dev", "--port=0", "--agent_port=0", "--marathon_port=0", "--chronos_port=0"]);
         command.args(["--dns_port=0", "--dns_http_port=0", "--gateway_port=0", "--ingress_port=0"]);
-        command.arg("--ensemble=false").arg(format!("--cgroups_root={}", env.name()));
+        command.arg("--ensemble=false").arg(format!("--cgroups_root={}", env.name())).args(flags);
         let ports = testkit::PortBlock::reserve();
         command.arg(format!("--resources={}", ports.resource()));
         for name in ["work_dir", "runtime_dir"] {

@@ -1,6 +1,7 @@
 //! Compose projects whose host paths are missing, empty or renamed, against a cluster of `tepui dev`.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
 use integration::images::{Layer, busybox};
@@ -8,7 +9,10 @@ use integration::{CommandOutput, OrFail, Registry, eventually, needs};
 
 use crate::app_commands::{Dev, assert_contains};
 
-/// A cluster, and an image with the directory `/state` of the user 33.
+const DEVICE: &str = "volumes: {data: {driver: local, driver_opts: {type: none, o: bind, device: ./data}}}";
+
+/// A cluster, and an image with the directory `/state` of the user 33. Its `/clash` can't be copied into a volume, since
+/// it has the name under which the agent collects the files there.
 struct Host {
     dev: Dev,
     image: String,
@@ -17,10 +21,15 @@ struct Host {
 
 impl Host {
     fn start() -> Host {
+        Host::start_with(&[])
+    }
+
+    fn start_with(flags: &[&str]) -> Host {
         let registry = Registry::start();
         let state = Layer::new().owned_dir("state", 0o750, 33).owned("state/settings", 0o644, 33, "defaults");
-        let image = registry.push("db", &busybox().layer(state)).name;
-        Host { dev: Dev::start(), image, _registry: registry }
+        let clash = Layer::new().owned_dir("clash", 0o750, 33).file("clash/.tepui-filling", "");
+        let image = registry.push("db", &busybox().layer(state).layer(clash)).name;
+        Host { dev: Dev::start_with(flags), image, _registry: registry }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -33,6 +42,16 @@ impl Host {
         let text = format!("services: {{db: {{image: '{}', {common}, {keys}}}}}\n{rest}", self.image);
         fs::create_dir_all(self.path(project)).or_fail(project);
         fs::write(self.path(project).join("compose.yaml"), text).or_fail("compose.yaml");
+    }
+
+    /// The number of files in a directory, and its owner.
+    fn content(&self, name: &str) -> (usize, u32) {
+        let path = self.path(name);
+        (fs::read_dir(&path).or_fail(name).count(), path.metadata().or_fail(name).uid())
+    }
+
+    fn has_failed(&self, app: &str) -> bool {
+        self.run(&format!("app show {app} --json")).expect(0).stdout.contains("lastTaskFailure")
     }
 
     /// Runs a command line, in which `@` stands for the flag with the master's address.
@@ -80,6 +99,34 @@ fn a_missing_project_directory_is_awaited_and_a_path_in_it_is_created() {
 
 #[test]
 #[ignore = "needs root"]
+fn a_nightly_job_waits_only_for_the_directory_of_its_project() {
+    needs!("docker-registry", "skopeo");
+    let host = Host::start();
+    let keys = "command: touch /dumps/new, network_mode: host, volumes: ['./dumps:/dumps']";
+    let text =
+        format!("services: {{dump: {{image: '{}', {keys}, x-tepui-schedule: '0 3 29 2 *'}}}}", host.image);
+    fs::create_dir_all(host.path("blog/dumps")).or_fail("dumps");
+    fs::write(host.path("blog/compose.yaml"), text).or_fail("compose.yaml");
+    host.compose("blog", "up -d --in_place", 0);
+
+    fs::remove_dir_all(host.path("blog/dumps")).or_fail("dumps");
+    host.run("job run blog-dump").expect(0);
+    fs::remove_file(host.path("blog/dumps/new")).or_fail("the first dump");
+
+    fs::rename(host.path("blog"), host.path("away")).or_fail("blog");
+    let run = host.dev.start_job_command(&["run", "blog-dump"]);
+    eventually("the directory is reported", || {
+        host.run("status @ --json").stdout.contains("volume_missing").then_some(())
+    });
+    assert!(!host.path("blog").exists());
+
+    fs::rename(host.path("away"), host.path("blog")).or_fail("away");
+    run.wait().expect(0);
+    assert!(host.path("blog/dumps/new").exists());
+}
+
+#[test]
+#[ignore = "needs root"]
 fn a_source_that_must_exist_is_never_created() {
     needs!("docker-registry", "skopeo");
     let host = Host::start();
@@ -93,6 +140,18 @@ fn a_source_that_must_exist_is_never_created() {
         assert_contains(&refused.stderr, &["does not exist on the agent's host; mount its disk"]);
         assert!(!host.path("disk").exists(), "{mount}");
     }
+
+    let plain = format!("'{disk}:/data:ro'");
+    for (mount, effect) in [("'data:/data:ro'", "it can't start"), (&plain, "an empty directory is mounted")]
+    {
+        host.write("store", &format!("volumes: [{mount}]"), &volumes);
+        let warned = host.compose("store", "up -d --dry_run", 0);
+        assert_contains(&warned.stderr, &[&format!("has no {disk}, so {effect}")]);
+    }
+
+    host.write("store", "volumes: ['data:/data']", &volumes);
+    host.compose("store", "up -d", 1);
+    assert!(host.has_failed("/store/db") && !host.path("disk").exists());
 }
 
 #[test]
@@ -139,18 +198,15 @@ fn the_former_stack_of_a_renamed_project_starts_only_by_its_name() {
 #[test]
 #[ignore = "needs root"]
 fn an_empty_device_is_filled_only_when_its_service_is_created_or_changed() {
-    use std::os::unix::fs::MetadataExt as _;
-
     needs!("docker-registry", "skopeo");
     let host = Host::start();
     let data = host.path("notes/data");
-    let volumes = "volumes: {data: {driver: local, driver_opts: {type: none, o: bind, device: ./data}}}";
     let empty = || {
         fs::remove_dir_all(&data).or_fail("data");
         fs::create_dir(&data).or_fail("data");
     };
-    let content = || (fs::read_dir(&data).or_fail("data").count(), data.metadata().or_fail("data").uid());
-    host.write("notes", "volumes: ['data:/state']", volumes);
+    let content = || host.content("notes/data");
+    host.write("notes", "volumes: ['data:/state']", DEVICE);
     fs::create_dir(&data).or_fail("data");
     host.compose("notes", "up -d --in_place", 0);
     assert_eq!(host.compose("notes", "exec -T db cat /state/settings", 0).stdout, "defaults");
@@ -163,7 +219,34 @@ fn an_empty_device_is_filled_only_when_its_service_is_created_or_changed() {
         assert_eq!(content(), (0, 0), "{line}");
     }
 
-    host.write("notes", "volumes: ['data:/state'], environment: [A=1]", volumes);
+    host.write("notes", "volumes: ['data:/state'], environment: [A=1]", DEVICE);
     host.compose("notes", "up -d", 0);
     assert_eq!(content(), (1, 33));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_service_starts_although_its_device_cannot_be_filled() {
+    needs!("docker-registry", "skopeo");
+    let host = Host::start();
+    host.write("notes", "volumes: ['data:/clash']", DEVICE);
+    fs::create_dir(host.path("notes/data")).or_fail("data");
+    host.compose("notes", "up -d --in_place", 0);
+
+    let log = fs::read_to_string(host.path("log")).or_fail("the log");
+    assert_contains(&log, &["a volume doesn't get the image's files"]);
+    assert_eq!(host.content("notes/data"), (0, 0));
+    // A failed launch would be followed by one that doesn't fill.
+    assert!(!host.has_failed("/notes/db"));
+}
+
+#[test]
+#[ignore = "needs root, idmapped mounts"]
+fn a_device_is_not_filled_in_a_user_namespace() {
+    needs!("docker-registry", "skopeo");
+    let host = Host::start_with(&["--isolation=cgroups,namespaces,namespaces/user"]);
+    host.write("notes", "volumes: ['data:/state']", DEVICE);
+    fs::create_dir(host.path("notes/data")).or_fail("data");
+    host.compose("notes", "up -d --in_place", 0);
+    assert_eq!(host.content("notes/data"), (0, 0));
 }

@@ -1,6 +1,6 @@
 //! One host with a directory as its target, which loses packs. Then the host returns to a snapshot.
 
-use integration::{FreshHost, needs};
+use integration::{FreshHost, eventually, needs};
 
 use crate::server::site::{Site, Size, start_first_server};
 use crate::system::whole_system::{RECORD_PID, kill_service};
@@ -9,9 +9,15 @@ const BACKUP: &str = "tepui volume backup /shop/data";
 const COUNT: &str = "tepui volume backups /shop/data --json | jq '.backups | length'";
 const REVERTS: &str =
     "tepui status --json | jq -r '.problems[] | select(.kind == \"volume_reverted\").severity'";
-/// While the file `no-check` exists, checks are logged there and fail. The host's shell expands this once.
+/// Logs restic's calls. A check that finds the file `hold` renames it to `held`, waits until that is gone, and fails.
+/// The host's shell expands this once.
 const WRAPPER: &str = r#"#!/bin/sh
-[ "\$1" != check ] || [ ! -e $PWD/no-check ] || { echo "\$*" >>$PWD/no-check; exit 1; }
+echo "\$*" >>$PWD/calls
+if [ "\$1" = check ] && mv $PWD/hold $PWD/held 2>/dev/null; then
+    while [ -e $PWD/held ]; do sleep 0.1; done
+    touch $PWD/released
+    exit 1
+fi
 exec $(which restic) "\$@""#;
 
 #[test]
@@ -34,6 +40,7 @@ fn lost_packs_fail_a_backup_and_a_revert_is_reported() {
 
     // Only the backup that needs the pack fails, and it isn't kept.
     let pack = host.run("find target/path-shop/data -type f -size +1M");
+    let tree_pack = host.run("find target/path-shop/data -type f -size -100k");
     host.run(&format!("mv {pack} pack && touch {pack}"));
     assert!(user.try_run(BACKUP).expect(1).stderr.contains("missing or truncated"));
     assert_eq!(user.run(COUNT), "1");
@@ -41,11 +48,22 @@ fn lost_packs_fail_a_backup_and_a_revert_is_reported() {
     user.run("mkdir other && echo a >other/a && tar -C other -c . | tepui volume import /shop/other");
     user.run("tepui volume backup /shop/other");
 
-    // A backup counts if its check can't run.
-    host.run("touch no-check");
-    user.run(BACKUP);
-    assert_eq!(host.run("cat no-check && rm no-check"), "check --no-lock --with-cache");
+    // Other backups don't wait for a check, and a backup counts if its check can't run.
+    host.run("touch hold");
+    let checked = user.spawn(BACKUP);
+    eventually("the check has begun", || host.path("held").exists().then_some(()));
+    user.run("tepui volume backup /shop/other");
+    host.run("rm held");
+    checked.wait().expect(0);
+    assert_eq!(host.run("rm released && grep ^check calls | tail -n 1"), "check --no-lock --with-cache");
     host.run(&format!("mv pack {pack}"));
+
+    // restic has the directories in its cache, so it doesn't miss their pack. The check does.
+    host.run(&format!("mv {tree_pack} pack"));
+    assert!(user.try_run(BACKUP).expect(1).stderr.contains("is damaged"));
+    host.run("grep '^stats .*--no-cache' calls");
+    assert_eq!(user.run(COUNT), "2");
+    host.run(&format!("mv pack {tree_pack}"));
     user.run("tepui volume backups --verify");
 
     let restart = |host: &mut FreshHost, change: &str| {
