@@ -186,8 +186,13 @@ impl Checker<'_> {
             return;
         }
         let is_command = matches!(key, "command" | "entrypoint");
-        // Without its schedule, as after an unset variable, a nightly command would start at once.
-        let keeps_empty = is_command || matches!(key, "content" | "x-tepui-schedule");
+        // Without its schedule, a nightly command would start at once. So an empty one stays, and is refused later.
+        let is_schedule = key == "x-tepui-schedule";
+        if is_schedule && node.is_null() && node.tag != Tag::Reset {
+            node.make_map();
+        }
+
+        let keeps_empty = is_command || is_schedule || key == "content";
         let is_empty = node.as_str() == Some("") && !keeps_empty;
         let is_explicit_null = node.is_null() && (is_command || node.tag == Tag::Override);
         if is_empty || is_explicit_null {

@@ -71,7 +71,9 @@ mod tests {
     fn unusable_schedules_and_dependents_are_refused() {
         let error =
             |yaml: &str| Shop::with(&[]).translate(yaml, &Options::default()).unwrap_err().0.remove(0);
-        for schedule in ["''", "'${UNSET}'", "daily", "R1//PT1H", "{time_zone: UTC}"] {
+        for schedule in
+            ["null", "!override null", "''", "'${UNSET}'", "daily", "R1//PT1H", "{time_zone: UTC}"]
+        {
             let message = error(&web(&format!("{KEY}: {schedule}"))).message;
             assert!(message.contains("needs a cron line"), "{schedule}: {message}");
         }
@@ -82,6 +84,17 @@ mod tests {
 
         let yaml = "services: {a: {image: a, x-tepui-schedule: '@daily'}, b: {image: b, depends_on: [a]}}";
         assert!(error(yaml).message.contains("can't depend on a"));
+    }
+
+    #[test]
+    fn only_a_reset_removes_an_inherited_schedule() {
+        for (value, is_scheduled) in [("null", true), ("!reset null", false)] {
+            let yaml =
+                format!("services: {{a: {{image: a, {KEY}: '@daily'}}, b: {{extends: a, {KEY}: {value}}}}}");
+            let objects = stack(&yaml).objects;
+            let extending = objects.iter().find(|object| object.id.ends_with('b')).unwrap();
+            assert_eq!(extending.definition.is_scheduled_service(), is_scheduled, "{value}");
+        }
     }
 
     #[test]
