@@ -279,6 +279,9 @@ impl State {
             let reason = self.missed_reason(job, schedule.due(last), job.window_end(last));
             job.miss_until(now, first_open, reason);
         }
+        if let Some(restored) = self.catch_up_limit(job) {
+            job.miss_until(now, schedule.due_end(restored), Reason::NoLeader);
+        }
         job.skip_launched();
     }
 

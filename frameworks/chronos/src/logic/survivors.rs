@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::JobName;
+use api::labels::SCHEDULED_LABEL;
 use model::problems::{Problem, ProblemKind, Subject};
 use model::volumes::VolumeMap;
 use model::{CowMap, TaskId};
@@ -124,6 +125,15 @@ impl State {
     pub(super) fn delayed_until(&self, run: RunId) -> Option<Time> {
         let until = self.survivors_expected_until?;
         (self.clocks < until && matches!(run, RunId::Due { .. })).then(|| self.wakeup_at(until))
+    }
+
+    /// The time of the restore, if the job skips the runs that were due until then. A Compose service does, once its
+    /// survivors are known: the run may have finished after the backup, and the stack's data may not be back yet.
+    pub(super) fn catch_up_limit(&self, job: &JobState) -> Option<Time> {
+        let delay = self.restore_point?.launch_delay(self.epoch);
+        let until = self.survivors_expected_until.filter(|until| self.clocks >= *until)?;
+        let is_service = job.spec.about.labels.contains_key(SCHEDULED_LABEL);
+        (is_service && !delay.is_zero()).then(|| self.time_of(until) - delay)
     }
 }
 

@@ -262,3 +262,27 @@ fn run_that_is_newer_than_a_restored_backup_is_adopted_and_not_repeated() {
     assert!(chronos.offer().is_empty());
     assert_eq!(chronos.show("a")["successCount"], 1);
 }
+
+#[test]
+fn scheduled_service_skips_the_run_that_was_due_before_a_restore() {
+    const DAY_MILLIS: i64 = 86_400_000;
+    let mut chronos = Scheduler::new();
+    chronos.put("plain", json!({"schedule": "30 2 * * *"}));
+    chronos
+        .put("service", json!({"schedule": "30 2 * * *", "labels": {api::labels::SCHEDULED_LABEL: "true"}}));
+
+    chronos.now += DAY_MILLIS;
+    chronos.restore();
+    chronos.wait(20);
+    chronos.run();
+    assert_eq!(chronos.outcomes("plain"), ["succeeded"]);
+    assert_eq!(chronos.outcomes("service"), ["missed 1: no scheduler was running"]);
+
+    chronos.fail_over();
+    assert!(chronos.offer().is_empty());
+
+    // After an ordinary outage, both catch up.
+    chronos.now += DAY_MILLIS;
+    chronos.fail_over();
+    assert_eq!(chronos.offer().len(), 2);
+}

@@ -81,10 +81,15 @@ impl Scheduler {
 
     /// `tepui restore --rehearsal` has written a backup of the current records.
     pub fn rehearse(&mut self) {
+        self.settings.is_rehearsal = true;
+        self.restore();
+    }
+
+    /// `tepui restore` has written a backup of the current records.
+    pub fn restore(&mut self) {
         self.epoch += 1;
         let point = RestorePoint { epoch: self.epoch, backup_millis: self.now };
         self.disk.insert(RestorePoint::KEY.to_owned(), scheduling::records::encode(&point));
-        self.settings.is_rehearsal = true;
         self.fail_over();
     }
 
