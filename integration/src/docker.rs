@@ -19,6 +19,8 @@ const SANDBOX: &str = r#"exec bash "$0" nsenter --net=/proc/self/fd/9 "$@" 9</pr
 #[derive(Debug)]
 pub struct Docker {
     sandbox: Child,
+    /// Starts the sandbox.
+    command: Command,
     env: TestEnv,
     programs: PathBuf,
 }
@@ -66,14 +68,27 @@ impl Docker {
         command.arg(scripts().join("daemon.sh")).arg(env.dir()).args(flags);
         command.env("PATH", format!("{}:{}", programs.display(), std::env::var("PATH").unwrap_or_default()));
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(File::create(&log).or_fail(log.display()));
-        let docker = Docker { sandbox: command.spawn().or_fail("starting Docker"), env, programs };
+        let docker = Docker { sandbox: command.spawn().or_fail("starting Docker"), command, env, programs };
+        docker.wait_until_ready();
+        docker
+    }
+
+    /// Ends the sandbox with all containers, and starts another one with the same data.
+    #[track_caller]
+    pub fn reboot(&mut self) {
+        self.sandbox.wait().or_fail("ending Docker");
+        self.sandbox = self.command.spawn().or_fail("starting Docker");
+        self.wait_until_ready();
+    }
+
+    #[track_caller]
+    fn wait_until_ready(&self) {
         eventually("Docker answers", || {
-            let [env, host, config, _] = docker.compose_words();
+            let [env, host, config, _] = self.compose_words();
             let mut client = Command::new(env);
-            client.args([host, config]).arg(docker.programs.join("docker")).env_remove("DOCKER_CONTEXT");
+            client.args([host, config]).arg(self.programs.join("docker")).env_remove("DOCKER_CONTEXT");
             client.arg("version").output().ok()?.status.success().then_some(())
         });
-        docker
     }
 
     /// Starts a command in the daemon's sandbox, which is the host of its containers.

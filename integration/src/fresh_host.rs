@@ -54,6 +54,24 @@ impl FreshHost {
     #[track_caller]
     pub fn boot(network: Host, name: &str) -> FreshHost {
         let env = TestEnv::new();
+        let (holder, init) = FreshHost::power_on(&network, name, &env);
+        FreshHost { network, name: name.to_owned(), holder, init, account: None, services: Vec::new(), env }
+    }
+
+    /// Kills all processes, and boots with the same files but for /run. The kernel's network settings and boot time stay.
+    #[track_caller]
+    pub fn reboot(&mut self) {
+        self.power_off();
+        std::fs::remove_file(self.env.dir().join("ready")).or_fail("the mark of the last boot");
+        (self.holder, self.init) = FreshHost::power_on(&self.network, &self.name, &self.env);
+        self.run(
+            "cat /proc/sys/kernel/random/uuid >/run/boot_id && mount --bind /run/boot_id /proc/sys/kernel/random/boot_id",
+        );
+    }
+
+    /// Returns the holder and the host's PID 1.
+    #[track_caller]
+    fn power_on(network: &Host, name: &str, env: &TestEnv) -> (Daemon, u32) {
         let script = format!(
             "{SETUP}rm -f /etc/resolv.conf; touch /etc/resolv.conf \"$dir/ready\"; sleep infinity & wait"
         );
@@ -67,7 +85,16 @@ impl FreshHost {
         });
         let mut pids = processes_with(&format!("FRESH_HOST={}", env.name())).into_iter().map(|(pid, _)| pid);
         let init = pids.find(|pid| parent(*pid) == Some(holder.pid())).or_fail("the host's PID 1");
-        FreshHost { network, name: name.to_owned(), holder, init, account: None, services: Vec::new(), env }
+        (holder, init)
+    }
+
+    fn power_off(&mut self) {
+        // The holder exits only after all processes of the namespace have, so their ports are free then.
+        if self.holder.runs() {
+            kill(self.init);
+            self.holder.wait();
+        }
+        remove_cgroups(self.env.name());
     }
 
     /// Creates an unprivileged account that only this host has. It runs all further commands.
@@ -180,11 +207,6 @@ impl Drop for FreshHost {
             let lines: Vec<&str> = log.lines().collect();
             eprintln!("--- {}\n{}", self.name, lines[lines.len().saturating_sub(LOG_LINES)..].join("\n"));
         }
-        // The holder exits only after all processes of the namespace have, so their ports are free then.
-        if self.holder.runs() {
-            kill(self.init);
-            self.holder.wait();
-        }
-        remove_cgroups(self.env.name());
+        self.power_off();
     }
 }

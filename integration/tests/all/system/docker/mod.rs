@@ -5,6 +5,7 @@
 //! networks: `make test-applications` compares 3 projects, and `make soak` 40.
 
 mod addresses;
+mod binds;
 mod images;
 mod networks_and_mounts;
 mod one_host;
@@ -24,6 +25,10 @@ const DOCKER_HOST: usize = 7;
 const SCENARIO_SECONDS: u64 = 600;
 const OBSERVATION_SECONDS: u64 = 60;
 
+fn agent_flags(registry: &str) -> String {
+    format!("--insecure_registries={registry} '--resources=cpus:8;mem:8192'")
+}
+
 /// A laptop with a registry, and a cluster whose first host is its server.
 struct Comparison {
     hosts: Vec<FreshHost>,
@@ -42,7 +47,7 @@ impl Comparison {
         fs::write(site.user.path("registry.yml"), settings).or_fail("registry.yml");
         site.user.start("docker-registry serve registry.yml >registry.log 2>&1");
 
-        let flags = format!("--insecure_registries={registry} '--resources=cpus:8;mem:8192'");
+        let flags = agent_flags(&registry);
         let mut hosts = vec![site.host(1)];
         let printed = start_first_server(&mut hosts[0], &format!("tepui server --agent {flags}"));
         hosts
