@@ -12,7 +12,7 @@ use security::access::{AccessChange, PathPolicy};
 use serde_json::json;
 
 use super::rules::{self, RuleChanges};
-use super::workloads::Workloads;
+use super::workloads::{Workloads, confirm_violations};
 use super::{cell, change, fetch_grants, items, path_argument};
 use crate::access::path_of;
 
@@ -74,8 +74,14 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
 
         let set = AccessChange::Policy { path: path.clone(), policy: Some(policy.clone()) };
-        let grants = change(&master, &set, false).await?;
-        Workloads::fetch(&master).await?.warn_about_violations(&grants, &path);
+        let mut draft = old_grants.clone();
+        // The master reports an invalid change.
+        if draft.apply(&set).is_ok()
+            && Workloads::fetch(&master).await?.warn_about_violations(&old_grants, &draft, &path)
+        {
+            confirm_violations()?;
+        }
+        change(&master, &set, false).await?;
         Ok(policy)
     })?;
 

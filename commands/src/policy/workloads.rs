@@ -1,6 +1,7 @@
 //! The workloads of the cluster, by path: for warnings about new policies.
 
 use std::collections::BTreeMap;
+use std::io::{self, IsTerminal as _};
 
 use client::Master;
 use command_line::print::{self, visible};
@@ -55,21 +56,39 @@ impl Workloads {
         finished.any(|task| path.covers(&Path::of_task(task.labels.as_ref(), role_of(task), None)))
     }
 
-    /// Warns about tasks that started before the policy at `path` changed, and that it would refuse.
-    pub fn warn_about_violations(&self, grants: &AccessRecord, path: &Path) {
+    /// Warns about tasks that started before a policy, and that it would refuse under the new `grants`.
+    /// Returns whether the `old_grants` allow one of them.
+    pub fn warn_about_violations(
+        &self,
+        old_grants: &AccessRecord,
+        grants: &AccessRecord,
+        path: &Path,
+    ) -> bool {
+        let Some(warning) = self.violation_warning(grants, path) else { return false };
+        print::note(warning);
+        self.has_new_violation(old_grants, grants, path)
+    }
+
+    fn violation_warning(&self, grants: &AccessRecord, path: &Path) -> Option<String> {
         let mut refused = Vec::new();
         for placed in self.tasks() {
             if let Some(why) = self.refusal(grants, path, &placed) {
                 refused.push(format!("{} ({why})", placed.task.task_id.value));
             }
         }
-        if !refused.is_empty() {
-            print::note(format_args!(
+        (!refused.is_empty()).then(|| {
+            format!(
                 "warning: these tasks keep running with their rights, but the policy of {path} would refuse to start them \
                  again: {}",
                 named(&refused)
-            ));
-        }
+            )
+        })
+    }
+
+    fn has_new_violation(&self, old_grants: &AccessRecord, grants: &AccessRecord, path: &Path) -> bool {
+        self.tasks().any(|placed| {
+            self.refusal(grants, path, &placed).is_some() && self.refusal(old_grants, path, &placed).is_none()
+        })
     }
 
     /// The first reason for which the policy at `path` would refuse a task: a network of the policy that the task may not
@@ -134,11 +153,47 @@ fn violation(
     }
 }
 
+/// Asks at a terminal whether to make a change after which workloads can't restart. A script gets only the warnings.
+pub fn confirm_violations() -> anyhow::Result<()> {
+    let consequence = "After a crash or a reboot, they stay down until you deploy them again.";
+    crate::volume::confirm(consequence, !io::stdin().is_terminal())
+}
+
 /// The first few of some names, for a message.
 pub fn named(names: &[String]) -> String {
     let first = visible(&names[..names.len().min(MAX_NAMED)].join(", "));
     match names.len().saturating_sub(MAX_NAMED) {
         0 => first,
         more => format!("{first} and {more} more"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn grants(policies: &Value) -> AccessRecord {
+        serde_json::from_value(json!({"version": 1, "grants": [], "policies": policies})).unwrap()
+    }
+
+    #[test]
+    fn running_task_is_reported_under_a_policy_and_is_new_only_once() {
+        let task = json!({
+            "name": "web", "task_id": {"value": "web.1"}, "framework_id": {"value": "f"}, "agent_id": {"value": "a"},
+            "state": "TASK_RUNNING", "labels": {"labels": [{"key": security::access::PATH_LABEL, "value": "/shop/web"}]},
+        });
+        let state = json!({"get_tasks": {"tasks": [task]}}).to_string();
+        let workloads = Workloads(wire::json::from_slice(state.as_bytes()).unwrap());
+        let shop = Path::of("/shop");
+        let open = grants(&json!({}));
+        let restricted = grants(&json!({"/shop": {}, "/bank": {}}));
+
+        assert!(workloads.violation_warning(&restricted, &shop).unwrap().ends_with("web.1 (rule no-image)"));
+        assert_eq!(workloads.violation_warning(&open, &shop), None);
+        assert_eq!(workloads.violation_warning(&restricted, &Path::of("/bank")), None);
+        assert!(workloads.has_new_violation(&open, &restricted, &shop));
+        assert!(!workloads.has_new_violation(&restricted, &restricted, &shop));
     }
 }

@@ -69,7 +69,9 @@ pub(crate) fn describe_verb(command: Command) -> Command {
         .about("Return a whole stack to an earlier release, and wait until it works")
         .after_help(
             "It needs no files, and keeps the current numbers of instances. It runs no migration, changes no data and \
-             deletes no volume.\n\nExample: tepui rollback -p shop",
+             deletes no volume.\n\n\
+             A second rollback without a number undoes the first. To go further back, give the release's \
+             number.\n\nExample: tepui rollback -p shop",
         )
         .arg(Arg::new("release").value_name("RELEASE").value_parser(parse).help(help))
 }

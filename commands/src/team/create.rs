@@ -14,7 +14,7 @@ use serde_json::json;
 use super::definitions::{Schedulers, migration_warnings, refuse_leftovers};
 use super::settings::{self, Settings};
 use super::{fetch_team, image_quota, name_argument};
-use crate::policy::workloads::Workloads;
+use crate::policy::workloads::{Workloads, confirm_violations};
 use crate::policy::{fetch_grants, rules};
 
 model::flags! {
@@ -46,6 +46,8 @@ pub(super) fn describe(command: Command) -> Command {
             "If everyone is still admin of the cluster, this turns on RBAC: you become admin, and the \
              Marathon, Chronos, name servers and gateways that are connected get the roles they need. The \
              command is safe to run again.\n\n\
+             Workloads that are already at the team's path keep running, but can't restart until you deploy them \
+             again, for example with `tepui apply`. At a terminal, the command asks first.\n\n\
              {}\n\n\
              Example: tepui team create shop --members=anna,ben --quota=cpus:4,mem:8GiB",
             rules::HELP
@@ -84,6 +86,17 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             )?;
         }
 
+        if let Some(draft) = settings.preview(&old_grants, TeamChange::Create) {
+            let mut stops_restarts = workloads.warn_about_violations(&old_grants, &draft, &path);
+            let had_role = old_grants.policies.get(&path).is_some_and(|policy| policy.role.is_some());
+            if !is_namesake && !had_role {
+                stops_restarts |= warn_of_older_definitions(&schedulers, &workloads, name).await;
+            }
+            if stops_restarts {
+                confirm_violations()?;
+            }
+        }
+
         let grants = settings.submit(&master, TeamChange::Create).await?;
         if exists && old_grants.team_users(name) != grants.team_users(name) {
             print::note(format_args!(
@@ -91,11 +104,6 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             ));
         }
 
-        let had_role = old_grants.policies.get(&path).is_some_and(|policy| policy.role.is_some());
-        if !is_namesake && !had_role {
-            warn_of_older_definitions(&schedulers, &workloads, name).await;
-        }
-        workloads.warn_about_violations(&grants, &path);
         if old_grants.is_open() {
             report_closing(&old_grants, &grants);
         }
@@ -111,16 +119,17 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     finish(print::result(as_json, &json!(team), &super::summary(&team)))
 }
 
-/// Warns of the apps and jobs that were at the team's path before it had a role.
-async fn warn_of_older_definitions(schedulers: &Schedulers<'_>, workloads: &Workloads, team: &str) {
+/// Warns of the apps and jobs that were at the team's path before it had a role. Returns whether there may be any.
+async fn warn_of_older_definitions(schedulers: &Schedulers<'_>, workloads: &Workloads, team: &str) -> bool {
     let path = Path::of(team);
     let warnings = match schedulers.definitions(workloads, &path).await {
         Ok(older) => migration_warnings(team, &older),
         Err(why) => vec![format!("warning: failed to look for older apps and jobs at {path}: {why:#}")],
     };
-    for warning in warnings {
-        print::note(visible(&warning));
+    for warning in &warnings {
+        print::note(visible(warning));
     }
+    !warnings.is_empty()
 }
 
 fn warn_of_unrestricted_grants(grants: &AccessRecord, team: &str) {

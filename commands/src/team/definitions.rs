@@ -1,14 +1,17 @@
 //! The apps, pods and jobs at a team's path, including those without a running task.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use anyhow::Context as _;
-use client::{App, AppList, Chronos, Job, Marathon};
+use client::{App, AppList, Chronos, Job, Marathon, view};
 use command_line::connection::{ChronosFlag, Connection, MarathonFlag};
 use command_line::flags::Flags;
 use command_line::invocation::CommandError;
 use model::flags::Setting;
+use model::services::STACK_LABEL;
 use security::access::Path;
+use serde_json::Value;
 
 use crate::policy::workloads::{Workloads, named};
 
@@ -18,6 +21,7 @@ pub(super) struct Definition {
     path: Path,
     /// The role for which its persistent volumes are reserved, if it has any.
     volume_role: Option<String>,
+    is_in_stack: bool,
 }
 
 impl Definition {
@@ -26,12 +30,23 @@ impl Definition {
         let mut volumes = app.container.volumes.items().iter().chain(&app.volumes);
         let is_resident = volumes.any(|volume| volume.persistent.is_set());
         let volume_role = is_resident.then(|| app.role.clone());
-        Definition { kind: "app", path: Path::of(&app.id), volume_role }
+        Definition {
+            kind: "app",
+            path: Path::of(&app.id),
+            volume_role,
+            is_in_stack: app.labels.contains_key(STACK_LABEL),
+        }
     }
 
-    fn of_job(job: &Job) -> Definition {
+    fn of_job(json: &Value) -> Definition {
+        let job: Job = view(json);
         let path = Path::of(&format!("{}/{}", job.group, job.name));
-        Definition { kind: "job", path, volume_role: None }
+        Definition {
+            kind: "job",
+            path,
+            volume_role: None,
+            is_in_stack: json["labels"][STACK_LABEL].is_string(),
+        }
     }
 }
 
@@ -74,7 +89,7 @@ impl Schedulers<'_> {
             definitions.extend(apps.iter().chain(&pods).map(Definition::of_app));
         }
         if exists(&chronos) {
-            let jobs: Vec<Job> = self.chronos.get("/jobs").await.context("check --chronos")?;
+            let jobs: Vec<Value> = self.chronos.get("/jobs").await.context("check --chronos")?;
             definitions.extend(jobs.iter().map(Definition::of_job));
         }
 
@@ -99,11 +114,20 @@ pub(super) fn refuse_leftovers(leftovers: &[Definition]) -> anyhow::Result<()> {
 /// Advice for definitions that are older than their team, and so lack its role and network.
 pub(super) fn migration_warnings(team: &str, older: &[Definition]) -> Vec<String> {
     let names: Vec<String> = older.iter().map(ToString::to_string).collect();
+    let mut commands = BTreeSet::new();
+    for definition in older {
+        commands.insert(match definition.kind {
+            _ if definition.is_in_stack => "`tepui apply`",
+            "job" => "`tepui job create FILE`",
+            _ => "`tepui app update ID FILE --replace`",
+        });
+    }
+
     let general_warning = (!older.is_empty()).then(|| {
         format!(
             "warning: these are older than the team, and start no new tasks until they have its role and network: {}. \
-             Submit them again: `tepui app update ID FILE --replace`, `tepui job create FILE`",
-            named(&names)
+             Deploy them again with {}",
+            named(&names), Vec::from_iter(commands).join(" or ")
         )
     });
     let resident = older.iter().filter_map(|Definition { path, volume_role, .. }| {
@@ -118,7 +142,6 @@ pub(super) fn migration_warnings(team: &str, older: &[Definition]) -> Vec<String
 
 #[cfg(test)]
 mod tests {
-    use client::view;
     use serde_json::json;
 
     use super::*;
@@ -131,12 +154,23 @@ mod tests {
                 &json!({"id": "/shop/db", "role": "marathon", "container": {"volumes": volumes}}),
             )),
             Definition::of_app(&view(&json!({"id": "/shop/pod", "role": "shop", "volumes": volumes}))),
-            Definition::of_job(&view(&json!({"group": "/shop", "name": "night"}))),
+            Definition::of_job(&json!({"group": "/shop", "name": "night"})),
         ];
         let warnings = migration_warnings("shop", &older);
         assert_eq!(warnings.len(), 2);
         assert!(warnings[0].contains("app /shop/db, app /shop/pod, job /shop/night"));
         assert!(warnings[1].ends_with("tepui policy set /shop/db --role=marathon"));
+        assert!(warnings[0].ends_with("`tepui app update ID FILE --replace` or `tepui job create FILE`"));
         assert!(migration_warnings("shop", &[]).is_empty());
+    }
+
+    #[test]
+    fn stack_predating_the_team_is_told_to_apply() {
+        let labels = json!({STACK_LABEL: "shop"});
+        let older = [
+            Definition::of_app(&view(&json!({"id": "/shop/web", "labels": labels}))),
+            Definition::of_job(&json!({"group": "/shop", "name": "night", "labels": labels})),
+        ];
+        assert!(migration_warnings("shop", &older)[0].ends_with("Deploy them again with `tepui apply`"));
     }
 }

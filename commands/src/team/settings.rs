@@ -63,6 +63,17 @@ impl Settings {
         Ok(Settings { team, force: force.get()?, quota })
     }
 
+    /// The grants that this kind of change would lead to. `None` if it is invalid, which the master then reports.
+    pub(super) fn preview(
+        &self,
+        grants: &AccessRecord,
+        kind: fn(TeamSettings) -> TeamChange,
+    ) -> Option<AccessRecord> {
+        let mut draft = grants.clone();
+        draft.apply_team(&kind(self.team.clone())).ok()?;
+        Some(draft)
+    }
+
     /// Sends the settings as this kind of change, and returns the new grants.
     pub(super) async fn submit(
         &self,

@@ -16,7 +16,7 @@ use wire::query::encode;
 use super::settings::{self, Settings};
 use super::{fetch_team, image_quota, name_argument};
 use crate::access::sso_groups;
-use crate::policy::workloads::Workloads;
+use crate::policy::workloads::{Workloads, confirm_violations};
 use crate::policy::{fetch_grants, rules};
 use crate::token::api::TokenApi;
 
@@ -84,6 +84,14 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             super::typos::check(&old_grants, &settings.team, author)?;
         }
 
+        if settings.team.changes_rules()
+            && old_grants.team_records.contains_key(name)
+            && let Some(draft) = settings.preview(&old_grants, TeamChange::Update)
+            && Workloads::fetch(&master).await?.warn_about_violations(&old_grants, &draft, &path)
+        {
+            confirm_violations()?;
+        }
+
         let tokens = Box::pin(api.issued_or_warn()).await;
         if let Some(quota) = &images {
             let team = Box::pin(fetch_team(&master, name)).await?;
@@ -94,9 +102,6 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
 
         let grants = settings.submit(&master, TeamChange::Update).await?;
-        if settings.team.changes_rules() {
-            Workloads::fetch(&master).await?.warn_about_violations(&grants, &path);
-        }
         for user in remove.difference(&users) {
             print::note(visible(&format!("warning: {user} is not a member of {name}")));
         }

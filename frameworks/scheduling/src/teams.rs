@@ -5,8 +5,8 @@ use model::limits::Usage;
 use model::mount_targets::{self, InvalidTarget};
 use model::named_volumes::{NamedVolume, VolumeError, named_source};
 use model::networks::wanted;
-use model::problems::Problem;
-use security::access::{AccessRecord, Action, ForeignNetwork, Path, Rights, Role, Violation};
+use model::problems::{Problem, ProblemKind, Subject};
+use security::access::{AccessRecord, Action, ForeignNetwork, Path, Rights, Role, Violation, WrongRole};
 use wire::v1;
 
 use crate::LaunchInfo;
@@ -24,6 +24,8 @@ pub enum Forbidden {
     #[error(transparent)]
     Rule(#[from] Violation),
     #[error(transparent)]
+    Role(#[from] WrongRole),
+    #[error(transparent)]
     Network(#[from] ForeignNetwork),
     #[error(transparent)]
     NetworkSettings(#[from] NetworkError),
@@ -31,6 +33,32 @@ pub enum Forbidden {
     Volume(#[from] VolumeError),
     #[error(transparent)]
     MountTarget(#[from] InvalidTarget),
+}
+
+impl Forbidden {
+    /// The problem of a stored workload that would be refused at its next launch. `remedy` submits it again.
+    pub fn problem(&self, subject: Subject, path: &Path, remedy: &str) -> Option<Problem> {
+        // The errors go on to advise a wider policy, although its defaults are usually enough.
+        let why = match self {
+            Forbidden::Rule(Violation { what, .. }) => what.clone(),
+            Forbidden::Role(WrongRole { required, .. }) => format!("it is not in the role {required}"),
+            Forbidden::Network(ForeignNetwork { network, .. }) => {
+                format!("the network {network} belongs to another team")
+            }
+            Forbidden::NetworkSettings(_) | Forbidden::Volume(_) => self.to_string(),
+            Forbidden::MountTarget(_) => return None,
+        };
+        let cause = format!("a workload policy keeps it from starting again: {why}");
+        Some(Problem::warning(ProblemKind::PolicyViolation, subject, cause, remedy).owned_by(path))
+    }
+}
+
+/// How a workload gets the defaults of its policy: with its stack, or else by its own `command`.
+pub fn policy_remedy(stack: Option<&String>, command: &str) -> String {
+    match stack {
+        Some(stack) => format!("run `tepui apply` for the stack {stack} to give it the policy's defaults"),
+        None => format!("run `{command}` to give it the policy's defaults"),
+    }
 }
 
 impl LaunchInfo {

@@ -11,6 +11,7 @@ use client::{Deployment, Volumes};
 use compose::stack::{Kind, LABEL, Object, Stack};
 use model::image_pull::ImageInfo;
 use model::overview::{Networks, VolumeRow};
+use security::access::AccessRecord;
 use serde_json::{Value, json};
 
 /// The identity of an object.
@@ -73,6 +74,8 @@ pub(crate) struct Snapshot {
     pub images: BTreeMap<String, ImageInfo>,
     pub deployments: Vec<Deployment>,
     pub networks: Networks,
+    /// The teams and workload policies that the user may view.
+    pub grants: AccessRecord,
     /// The paths of the named volumes, if the command has asked for them.
     pub volumes: BTreeSet<String>,
     /// Why the jobs are unknown, in a cluster that may have no Chronos.
@@ -102,7 +105,12 @@ impl Snapshot {
         self.apps = apps;
 
         let networks = self.networks.networks.iter().map(|network| {
-            (Kind::Network, Definition::Network(Box::new(NetworkDefinition::from_json(&json!(network)))))
+            let mut definition = Definition::Network(Box::new(NetworkDefinition::from_json(&json!(network))));
+            // A team takes over the network of its name, which an earlier stack may have created.
+            if self.grants.team_records.contains_key(&network.name) {
+                definition.labels_mut().remove(LABEL);
+            }
+            (Kind::Network, definition)
         });
         for (kind, definition) in networks.chain(jobs.iter().map(|job| (Kind::Job, Definition::of_job(job))))
         {
@@ -162,5 +170,28 @@ impl Snapshot {
 
     pub fn owned_by<'a>(&'a self, stack: &'a str) -> impl Iterator<Item = &'a Key> {
         self.objects.iter().filter(move |(_, deployed)| deployed.owner() == Some(stack)).map(|(key, _)| key)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::overview::OverlayNetwork;
+
+    use super::*;
+
+    #[test]
+    fn network_of_a_team_belongs_to_no_stack() {
+        let network = |name: &str| OverlayNetwork {
+            name: name.to_owned(),
+            labels: [(LABEL.to_owned(), "shop".to_owned())].into(),
+            ..OverlayNetwork::default()
+        };
+        let mut snapshot = Snapshot::default();
+        snapshot.networks.networks = vec![network("shop"), network("shop_lan")];
+        let grants = json!({"version": 1, "grants": [], "team_records": {"shop": {"id": "1"}}});
+        snapshot.grants = serde_json::from_value(grants).unwrap();
+
+        snapshot.add(Vec::new(), Volumes::default(), &[]);
+        assert_eq!(Vec::from_iter(snapshot.owned_by("shop")), [&Key::new(Kind::Network, "shop_lan")]);
     }
 }

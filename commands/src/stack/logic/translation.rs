@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use compose::build::BuildOptions;
 use compose::translate::{self, MountFacts, SharedNetwork};
 use model::stacks::{HostPath, MAX_LOCATED_PATHS};
-use security::access::Rule;
+use security::access::{PathPolicy, Restrictions, Rule};
 
 use super::agents::AgentState;
 use super::facts::{Facts, Step};
 use super::options::Options;
+use super::snapshot::Snapshot;
 
 const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
 
@@ -18,9 +19,9 @@ type Answer = Option<BTreeMap<String, HostPath>>;
 
 /// The options of the translation, before its images are known.
 pub(crate) fn options(facts: &Facts, options: &Options, agents: &[AgentState]) -> Step<translate::Options> {
-    let policy = &facts.permissions()?.policy;
-    let forbids = |rule| policy.as_ref().is_some_and(|policy| !policy.restrictions().allows(rule));
-    let mounts = mount_facts(facts, options, agents, forbids(Rule::HostPaths))?;
+    let restrictions = facts.permissions()?.policy.as_ref().map(PathPolicy::restrictions);
+    let of_policy = policy_options(restrictions, &facts.snapshot);
+    let mounts = mount_facts(facts, options, agents, of_policy.are_host_paths_forbidden)?;
 
     let mut allowed =
         agents.iter().flat_map(|state| TIME_ZONE_FILES.map(|path| state.allows_host_path(path)));
@@ -35,7 +36,6 @@ pub(crate) fn options(facts: &Facts, options: &Options, agents: &[AgentState]) -
         lacking: options.lacking.clone(),
         dynamic_ports: options.settings.dynamic_ports,
         has_old_agents: agents.iter().any(|state| state.is_old),
-        is_host_forbidden: forbids(Rule::HostNetwork),
         networks: networks
             .networks
             .iter()
@@ -44,15 +44,7 @@ pub(crate) fn options(facts: &Facts, options: &Options, agents: &[AgentState]) -
             .cloned()
             .collect(),
         mounts,
-        shared_networks: facts
-            .snapshot
-            .objects
-            .values()
-            .filter_map(|deployed| SharedNetwork::read(&deployed.definition))
-            .collect(),
-        time_zone_files: has_time_zones && !forbids(Rule::HostPaths),
-        network: policy.as_ref().and_then(|policy| policy.policy.networks.first().cloned()),
-        limits_are_requests: forbids(Rule::BeyondQuota),
+        time_zone_files: has_time_zones,
         build: BuildOptions {
             builds_all: options.building.is_wanted == Some(true),
             prebuilt: options.building.prebuilt.keys().cloned().collect(),
@@ -63,8 +55,25 @@ pub(crate) fn options(facts: &Facts, options: &Options, agents: &[AgentState]) -
             made: options.building.made.clone().unwrap_or_default(),
             ..BuildOptions::default()
         },
-        ..translate::Options::default()
+        ..of_policy
     })
+}
+
+/// The options that a workload policy decides, with the shared networks that it takes the place of.
+pub(crate) fn policy_options(
+    restrictions: Option<Restrictions<'_>>,
+    snapshot: &Snapshot,
+) -> translate::Options {
+    let forbids = |rule| restrictions.is_some_and(|restrictions| !restrictions.allows(rule));
+    let definitions = snapshot.objects.values().map(|deployed| &deployed.definition);
+    translate::Options {
+        network: restrictions.and_then(|restrictions| restrictions.policy.networks.first().cloned()),
+        shared_networks: definitions.filter_map(SharedNetwork::read).collect(),
+        is_host_forbidden: forbids(Rule::HostNetwork),
+        are_host_paths_forbidden: forbids(Rule::HostPaths),
+        limits_are_requests: forbids(Rule::BeyondQuota),
+        ..translate::Options::default()
+    }
 }
 
 /// Asks the agents only if an absolute source is in the project or has files on this machine, and the stack's policy

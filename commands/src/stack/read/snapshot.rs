@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use client::Volumes;
+use client::{Optional as _, Volumes};
 use compose::stack::Stack;
 use model::image_pull::RESOLVED_FIELD;
 use serde_json::Value;
@@ -14,15 +14,21 @@ impl Snapshot {
     pub async fn fetch(clients: &Clients) -> anyhow::Result<Snapshot> {
         let Clients { marathon, chronos, master, .. } = clients;
         let path = format!("/v2/apps?embed={RESOLVED_FIELD}");
-        let (apps, resident, deployments, networks, jobs) = tokio::join!(
+        let (apps, resident, deployments, networks, grants, jobs) = tokio::join!(
             Box::pin(marathon.get::<BTreeMap<String, Vec<Value>>>(&path)),
             Box::pin(marathon.get::<Volumes>("/v2/volumes")),
             Box::pin(marathon.get("/v2/deployments")),
             Box::pin(master.networks()),
+            Box::pin(master.get("/access")),
             Box::pin(chronos.get::<Vec<Value>>("/jobs")),
         );
 
-        let mut snapshot = Snapshot { deployments: deployments?, networks: networks?, ..Snapshot::default() };
+        let mut snapshot = Snapshot {
+            deployments: deployments?,
+            networks: networks?,
+            grants: grants.if_available()?.unwrap_or_default(),
+            ..Snapshot::default()
+        };
         let jobs = match jobs {
             Err(error) if clients.is_chronos_optional && (error.is_absent() || error.is_forbidden()) => {
                 snapshot.chronos_error = Some(model::error_chain(&error));

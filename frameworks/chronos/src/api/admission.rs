@@ -5,11 +5,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::problems::Problem;
+use model::problems::{Problem, Subject};
 use model::resources::{Amount, Ranges};
+use model::services::STACK_LABEL;
 use model::{AgentId, Resource, TaskId};
 use scheduling::records::encode;
-use scheduling::teams::{Forbidden, TeamUsage, limited_path, limited_team};
+use scheduling::teams::{Forbidden, TeamUsage, limited_path, limited_team, policy_remedy};
 use scheduling::{Agent, LaunchInfo};
 use security::access::{AccessRecord, Action, Object, Path, Rights};
 use serde_json::Value;
@@ -127,17 +128,40 @@ impl Admission<'_> {
     /// Refuses a job whose launch or role would break the workload policy of its path, or that has an invalid mount target.
     fn check_policy(&self, name: &JobName, spec: &Spec) -> Result<(), Refusal> {
         let path = Path::of(&spec.path(name));
-        let refuse = |why: String| Refusal::new(403, format!("{path}: {why}"));
-        example_launch(name, spec).check_policy(self.grants, &path).map_err(|why| match why {
+        self.check_launch(name, spec).map_err(|why| match why {
             Forbidden::MountTarget(why) => Refusal::bad(format!("{path}: {why}")),
-            why => refuse(why.to_string()),
-        })?;
+            Forbidden::Role(why) => {
+                Refusal::new(403, format!("{path}: {why}. Submit the job again to get that role"))
+            }
+            why => Refusal::new(403, format!("{path}: {why}")),
+        })
+    }
 
+    fn check_launch(&self, name: &JobName, spec: &Spec) -> Result<(), Forbidden> {
+        let path = Path::of(&spec.path(name));
+        example_launch(name, spec).check_policy(self.grants, &path)?;
         let Some(restrictions) = self.grants.restrictions_at(&path) else { return Ok(()) };
-        let role = self.view.settings.role_of(spec);
-        restrictions
-            .check_role(role)
-            .map_err(|why| refuse(format!("{why}. Submit the job again to get that role")))
+        Ok(restrictions.check_role(self.view.settings.role_of(spec))?)
+    }
+
+    /// The jobs that are older than their workload policy, and whose next run would be refused.
+    pub fn policy_problems(&self) -> Vec<Problem> {
+        if self.grants.policies.is_empty() {
+            return Vec::new();
+        }
+
+        let mut problems = Vec::new();
+        for (name, job) in self.view.jobs.iter() {
+            if !job.record.disabled
+                && !job.spec.is_one_shot()
+                && let Err(forbidden) = self.check_launch(name, &job.spec)
+            {
+                let remedy = policy_remedy(job.spec.about.labels.get(STACK_LABEL), "tepui job create FILE");
+                let path = Path::of(&job.spec.path(name));
+                problems.extend(forbidden.problem(Subject::new("job", name), &path, &remedy));
+            }
+        }
+        problems
     }
 
     /// The limits of teams that are nearly reached.

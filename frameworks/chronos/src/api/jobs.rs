@@ -233,7 +233,10 @@ impl ApiRequest {
             Route::Secrets => Ok(ok(&json!(secret_users(&view)))),
             Route::Search => self.search(&view),
             Route::Problems => {
-                let problems = [view.problems(self.now), self.admission(&view).limit_problems()].concat();
+                let admission = self.admission(&view);
+                let problems =
+                    [view.problems(self.now), admission.limit_problems(), admission.policy_problems()]
+                        .concat();
                 Ok(ok(&json!(self.leader.problem_list("chronos", problems, &self.rights))))
             }
             Route::Overview => {

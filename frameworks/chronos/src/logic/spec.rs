@@ -90,6 +90,12 @@ impl Spec {
         }
     }
 
+    /// Whether it is a stack's one-shot service, which has a schedule without runs, since each `apply` starts it.
+    pub fn is_one_shot(&self) -> bool {
+        self.about.labels.contains_key(model::services::STACK_LABEL)
+            && matches!(&self.trigger, Trigger::Schedule(schedule) if schedule.next(0).is_none())
+    }
+
     pub fn parents(&self) -> impl Iterator<Item = &JobName> {
         let parents = match &self.trigger {
             Trigger::Parents(parents) => Some(parents),

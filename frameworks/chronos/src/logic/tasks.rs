@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::JobName;
-use model::services::STACK_LABEL;
 use model::{AgentId, FrameworkId, TaskId, TaskState};
 use scheduling::{FULL_RECONCILIATION_INTERVAL, OfferDemand, SWEEP_INTERVAL, Status};
 
@@ -278,10 +277,8 @@ impl State {
             job.record.disabled = true;
             return Some(NoticeKind::Disabled(failures));
         }
-        let Trigger::Schedule(schedule) = &job.spec.trigger else { return None };
-        // A stack's one-shot service has a schedule without runs, since each `apply` starts it.
-        let is_one_shot = job.spec.about.labels.contains_key(STACK_LABEL) && schedule.next(0).is_none();
-        (!is_one_shot && job.is_finished()).then_some(NoticeKind::Finished)
+        let has_schedule = matches!(job.spec.trigger, Trigger::Schedule(_));
+        (has_schedule && !job.spec.is_one_shot() && job.is_finished()).then_some(NoticeKind::Finished)
     }
 
     pub(super) fn forget_task(&mut self, task: &TaskId) {

@@ -121,6 +121,23 @@ fn a_job_older_than_its_policy_can_be_disabled_but_not_run_or_moved() {
 }
 
 #[test]
+fn a_job_older_than_its_policy_is_a_problem_until_submitted_again() {
+    let mut chronos = Scheduler::new();
+    let labels = json!({"tepui.stack": "shop"});
+    let never = "R0/2000-01-01T00:00:00Z/PT1H";
+    chronos.put("migrate", json!({"group": "/shop", "schedule": never, "labels": labels}));
+    chronos.put("off", json!({"group": "/shop", "schedule": "@daily", "disabled": true}));
+    chronos.put("report", json!({"group": "/shop", "schedule": "@daily", "labels": labels}));
+
+    let [problem] = as_member(&chronos, |anna| anna.policy_problems()).try_into().unwrap();
+    assert_eq!(problem.path.as_deref(), Some("/shop/report"));
+    assert!(problem.remedy.contains("`tepui apply`"), "{problem}");
+
+    submit(&mut chronos, &with_container(json!({"image": "tools"}))).unwrap();
+    assert_eq!(as_member(&chronos, |anna| anna.policy_problems()), []);
+}
+
+#[test]
 fn a_team_cannot_fill_the_store_with_jobs_or_runs() {
     let mut chronos = Scheduler::new();
     let mut report = with_container(json!({"image": "tools"}));

@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 
 use model::limits::Usage;
 use model::problems::{Problem, Subject};
+use model::services::STACK_LABEL;
 use scheduling::records::encode;
-use scheduling::teams::{Forbidden, TeamUsage, limited_path, limited_team};
+use scheduling::teams::{Forbidden, TeamUsage, limited_path, limited_team, policy_remedy};
 use security::access::{AccessRecord, Action, Object, Path, Rights, Rule};
 
 use super::Refusal;
@@ -185,8 +186,43 @@ pub fn limit_problems(view: &View, grants: &AccessRecord) -> Vec<Problem> {
     problems
 }
 
+/// The apps and pods that are older than their workload policy, and so couldn't replace an instance.
+pub fn policy_problems(view: &View, grants: &AccessRecord) -> Vec<Problem> {
+    if grants.policies.is_empty() {
+        return Vec::new();
+    }
+
+    let mut problems = Vec::new();
+    for (id, _, goal) in view.run_specs_below(&PathId::root()) {
+        if goal.count != Count::Number(0)
+            && let Err(forbidden) = check_stored(view, grants, id, &goal.spec)
+        {
+            let subject = Subject::new(if goal.spec.is_pod() { "pod" } else { "app" }, id);
+            problems.extend(forbidden.problem(subject, &Path::of(id.as_str()), &remedy(id, &goal.spec)));
+        }
+    }
+    problems
+}
+
+/// Checks a stored definition, whose role may be older than its policy too.
+pub(super) fn check_stored(
+    view: &View,
+    grants: &AccessRecord,
+    id: &PathId,
+    spec: &Spec,
+) -> Result<(), Forbidden> {
+    check_policy(view, grants, id, spec)?;
+    let Some(restrictions) = grants.restrictions_at(&Path::of(id.as_str())) else { return Ok(()) };
+    Ok(restrictions.check_role(view.settings.role_of(spec))?)
+}
+
+/// How an app or a pod that fails [`check_stored`] can start again.
+pub(super) fn remedy(id: &PathId, spec: &Spec) -> String {
+    policy_remedy(spec.labels.get(STACK_LABEL), &format!("tepui app update {id} FILE --replace"))
+}
+
 /// Checks a definition against the workload policies, on the messages that would launch it.
-pub fn check_policy(view: &View, grants: &AccessRecord, id: &PathId, spec: &Spec) -> Result<(), Forbidden> {
+fn check_policy(view: &View, grants: &AccessRecord, id: &PathId, spec: &Spec) -> Result<(), Forbidden> {
     let path = Path::of(id.as_str());
     example_launch(id, spec, &view.settings).check_policy(grants, &path)?;
     let Some(restrictions) = grants.restrictions_at(&path) else { return Ok(()) };

@@ -13,12 +13,12 @@ use security::access::Path;
 use serde_json::json;
 
 use super::Refusal;
-use super::admission::check_policy;
+use super::admission::{check_stored, limit_problems, policy_problems, remedy};
 use super::json::{
     addresses, dns_names, mark_lost_addresses, running_instances, stopped_hosts, vip_ports, wanted_services,
 };
 use super::server::{Api, ApiRequest, ok};
-use crate::logic::{PathId, View};
+use crate::logic::PathId;
 
 /// Timeout for the master's lists.
 pub(super) const MASTER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -123,7 +123,8 @@ impl ApiRequest {
     /// `GET /overview/problems`
     pub(super) fn problems(&self, mut problems: Vec<Problem>) -> Response {
         problems.extend(self.view().problems(self.now));
-        problems.extend(super::admission::limit_problems(&self.view(), &self.grants));
+        problems.extend(limit_problems(&self.view(), &self.grants));
+        problems.extend(policy_problems(&self.view(), &self.grants));
         ok(&json!(self.leader.event_loop.problem_list("marathon", problems, &self.rights)))
     }
 
@@ -144,23 +145,15 @@ impl ApiRequest {
         ok(&json!(Definitions { framework, runs_apps: true, workloads }))
     }
 
-    /// Why the master refuses to launch an app that is older than its workload policy.
-    fn policy_obstacle(&self, view: &View, id: &PathId) -> Option<String> {
-        let (_, goal) = view.run_spec(id)?;
-        if let Err(forbidden) = check_policy(view, &self.grants, id, &goal.spec) {
-            return Some(forbidden.to_string());
-        }
-        let restrictions = self.grants.restrictions_at(&Path::of(id.as_str()))?;
-        restrictions.check_role(view.settings.role_of(&goal.spec)).err().map(|wrong| wrong.to_string())
-    }
-
     /// Explains an app's state. A problem of the scheduler itself takes precedence, then a violated workload policy.
     pub(super) fn explanation(&self, id: &PathId) -> Explanation {
         let view = self.view();
         let mut explained = view.explanation(self.now, id, true);
-        if let Some(why) = self.policy_obstacle(&view, id) {
+        if let Some((_, goal)) = view.run_spec(id)
+            && let Err(why) = check_stored(&view, &self.grants, id, &goal.spec)
+        {
             explained = Explanation::new(format!("no new instance can be launched: {why}"))
-                .with_remedy(format!("Running instances stay. `tepui app update {id} FILE --replace` gives it the policy's defaults."));
+                .with_remedy(format!("Running instances stay; {}.", remedy(id, &goal.spec)));
         }
         if let Some(problem) = self.leader.event_loop.problem() {
             explained = Explanation::new(problem).with_remedy(format!(

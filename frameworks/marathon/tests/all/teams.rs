@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use marathon::api::Refusal;
-use marathon::api::admission::{Admission, limit_problems};
+use marathon::api::admission::{Admission, limit_problems, policy_problems};
 use marathon::api::change::{self, Update};
 use marathon::api::schema::Cluster;
 use marathon::logic::{Change, Effect, Event, Offer, PathId, Quotas, Request, Spec, View};
@@ -217,6 +217,41 @@ fn apps_older_than_their_policy_can_only_shrink() {
     assert_eq!(fixture.spec("/shop/web"), before);
     assert_refused(fixture.put("/shop/web", &json!({"version": version})), "rule no-image");
     fixture.submit(|view, _| change::delete_app(view, &id)).unwrap();
+}
+
+#[test]
+fn workloads_older_than_their_policy_are_problems_until_submitted_again() {
+    let mut fixture = Fixture::without_policy();
+    let problems = |fixture: &Fixture| -> Vec<String> {
+        policy_problems(&fixture.scheduler.view(), &fixture.grants).iter().map(ToString::to_string).collect()
+    };
+    let web = app(json!({"id": "/shop/web", "labels": {"tepui.stack": "shop"}}));
+    let pod = pod(json!({"image": {"kind": "DOCKER", "id": "web"}}));
+    fixture.put("/shop/web", &web).unwrap();
+    fixture.put("/shop/idle", &app(json!({"id": "/shop/idle", "instances": 0}))).unwrap();
+    fixture.put_pod(&pod).unwrap();
+    assert!(problems(&fixture).is_empty());
+
+    fixture.set_policy(&[]);
+    let [of_pod, of_app] = problems(&fixture).try_into().unwrap();
+    assert!(
+        of_pod.starts_with("pod /shop/pod: ") && of_pod.contains("`tepui app update /shop/pod"),
+        "{of_pod}"
+    );
+    assert!(
+        of_app.contains("host's network") && of_app.contains("`tepui apply` for the stack shop"),
+        "{of_app}"
+    );
+
+    fixture.set_policy(&[Rule::HostNetwork]);
+    assert!(problems(&fixture)[1].contains("it is not in the role shop"));
+
+    fixture.set_policy(&[]);
+    let update = Update { partial: false, create: false };
+    let id = PathId::new("/shop/web");
+    fixture.submit(|view, cluster| change::update_app(view, cluster, &id, &web, update)).unwrap();
+    fixture.put_pod(&pod).unwrap();
+    assert_eq!(problems(&fixture), [""; 0]);
 }
 
 #[test]

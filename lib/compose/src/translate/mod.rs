@@ -34,6 +34,7 @@ mod one_host_tests;
 mod order;
 mod parameters;
 mod placement;
+mod policy;
 mod ports;
 mod process;
 mod project_mounts;
@@ -60,6 +61,7 @@ pub use in_place::InPlace;
 use mount_sources::Sources;
 pub use mount_sources::{MountFacts, paths_to_locate};
 use mounts::Storage;
+pub use policy::adapt_to_policy;
 use service::Context;
 pub use shared_networks::SharedNetwork;
 
@@ -100,6 +102,8 @@ pub struct Options {
     pub network: Option<String>,
     /// Whether a workload policy forbids limits above the requests.
     pub limits_are_requests: bool,
+    /// Whether a workload policy forbids host paths.
+    pub are_host_paths_forbidden: bool,
     /// Whether all agents allow mounting `/etc/localtime` and `/etc/timezone`.
     pub time_zone_files: bool,
     /// What the image of each service declares, if that is known.

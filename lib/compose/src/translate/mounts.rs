@@ -377,7 +377,8 @@ impl Builder<'_> {
             // Only some users can see whether agents allow this mount, so an apply by another user keeps a deployed one.
             let is_mounted =
                 self.service.deployed_volumes().iter().any(|volume| volume.host_path.as_str() == text);
-            if !self.service.context.options.time_zone_files && !is_mounted {
+            let options = self.service.context.options;
+            if options.are_host_paths_forbidden || (!options.time_zone_files && !is_mounted) {
                 return;
             }
             mount.is_writable = false;

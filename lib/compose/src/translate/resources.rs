@@ -2,7 +2,7 @@
 
 use api::definition::{Definition, ResourceLimits};
 use model::services::NOMINAL_CPU_MILLI;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::behaviours::Behaviour;
 use super::definition::Workload;
@@ -51,6 +51,25 @@ impl Resources {
         let limit = |amount: Amount| amount.limit.map_or(json!("unlimited"), |limit| json!(limit));
         Some(ResourceLimits { cpus: limit(self.cpus).into(), mem: limit(self.mem).into(), unknown: None })
     }
+}
+
+/// Makes the limits of a translated service its requests, as [`amount`] and [`default_cpus`] do under a policy.
+pub(super) fn request_limits(definition: &mut Definition) {
+    let default_cpus = is_nominal(definition).then_some(DEFAULT_CPUS);
+    let (cpus, mem, limits) = match definition {
+        Definition::App(app) => (&mut app.cpus, &mut app.mem, &mut app.resource_limits),
+        Definition::Job(job) => (&mut job.cpus, &mut job.mem, &mut job.resource_limits),
+        Definition::Pod(_) | Definition::Network(_) => return,
+    };
+    let Some(given) = limits.get() else { return };
+
+    if let Some(limit) = given.cpus.get().and_then(Value::as_f64).or(default_cpus) {
+        *cpus = limit.into();
+    }
+    if let Some(limit) = given.mem.get().and_then(Value::as_f64) {
+        *mem = limit.into();
+    }
+    limits.clear();
 }
 
 fn cpus_at(service: &Node, path: &[&str]) -> Option<f64> {

@@ -113,6 +113,7 @@ kinds! {
     NotifyFailed = "notify_failed",
     OverlayDown = "overlay_down",
     PolicyLost = "policy_lost",
+    PolicyViolation = "policy_violation",
     PortNotPublished = "port_not_published",
     ProcessLimitNear = "process_limit_near",
     Rehearsal = "rehearsal",

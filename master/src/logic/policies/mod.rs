@@ -1,7 +1,7 @@
 //! Enforces workload policies when tasks are launched. The calls of all schedulers and protocols arrive here.
 
 use model::networks::wanted;
-use model::services::Publication;
+use model::services::{Publication, STACK_LABEL};
 use model::{Resource, Resources, Role};
 use security::access::{PATH_LABEL, Path, Restrictions, Rule, Violation};
 use wire::v1;
@@ -102,6 +102,26 @@ fn check_task(workload: &Workload<'_>, task: &v1::TaskInfo) -> Result<(), String
     }
 
     let Some(restrictions) = grants.restrictions_at(&path) else { return Ok(()) };
+    check_restrictions(restrictions, workload, task).map_err(|why| with_remedy(why, task))?;
+
+    if !agent.enforces_policies {
+        return Err(format!(
+            "agent {} is older than its master and can't enforce the workload policy of {}. Upgrade or deactivate it",
+            agent.info.hostname, restrictions.path
+        ));
+    }
+    Ok(())
+}
+
+/// Checks a task against the policy of its own path.
+fn check_restrictions(
+    restrictions: Restrictions<'_>,
+    workload: &Workload<'_>,
+    task: &v1::TaskInfo,
+) -> Result<(), String> {
+    let LaunchContext { state, offer, .. } = workload.context;
+    let path = workload.context.path_of(task);
+    let role = offer.role.as_str();
     restrictions.check_role(role).map_err(|why| why.to_string())?;
     let checked = match workload.executor {
         Some(executor) => restrictions.check_group(executor, std::slice::from_ref(task)),
@@ -116,13 +136,16 @@ fn check_task(workload: &Workload<'_>, task: &v1::TaskInfo) -> Result<(), String
         check_published_port(state, &path, published.port).map_err(|why| why.to_string())?;
     }
 
-    if !agent.enforces_policies {
-        return Err(format!(
-            "agent {} is older than its master and can't enforce the workload policy of {}. Upgrade or deactivate it",
-            agent.info.hostname, restrictions.path
-        ));
-    }
     Ok(())
+}
+
+/// Puts the remedy for a stack first. Its scheduler has admitted the definition, so the policy is the newer of the two.
+fn with_remedy(why: String, task: &v1::TaskInfo) -> String {
+    let mut labels = task.labels.iter().flat_map(|labels| &labels.labels);
+    if labels.any(|label| label.key == STACK_LABEL) {
+        return format!("its stack is older than its workload policy, so run `tepui apply` again: {why}");
+    }
+    why
 }
 
 /// Keeps the servers' moved ports from restricted teams. The policy itself knows only the default ones.

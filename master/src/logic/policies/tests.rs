@@ -506,3 +506,18 @@ fn moved_ports_of_the_servers_are_refused_at_submission_and_at_launch() {
     assert_refused(&launch("28000"), "reserved port 28000");
     assert_eq!(launch("28001"), "");
 }
+
+#[test]
+fn refusal_of_a_stack_names_its_remedy() {
+    let mut master = Master::new(true);
+    master.subscribe("f", "marathon", &["shop"]);
+    let unlimited = |task: &mut Value| task["limits"] = json!({"mem": {"value": 64.0}});
+    let alone = master.launch(&["/shop/web"], unlimited);
+    assert!(alone.contains("rule beyond-quota") && !alone.contains("tepui apply"), "{alone}");
+
+    let in_stack = master.launch(&["/shop/web"], |task| {
+        unlimited(task);
+        task["labels"]["labels"].as_array_mut().unwrap().push(json!({"key": "tepui.stack", "value": "shop"}));
+    });
+    assert!(in_stack.contains("run `tepui apply`") && in_stack.contains("rule beyond-quota"), "{in_stack}");
+}

@@ -7,6 +7,7 @@ pub(crate) mod baseline;
 pub(crate) mod choice;
 mod format;
 pub(crate) mod lost;
+mod policy;
 mod restore;
 #[cfg(test)]
 mod tests;

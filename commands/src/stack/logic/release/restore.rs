@@ -17,6 +17,7 @@ use super::format::{
     COUNT_LABELS, Release, StoredObject, StoredSet, count_when_started, is_global, is_one_shot, is_pin,
     is_retired, set_instances, set_pin,
 };
+use super::policy;
 use crate::stack::logic::plan::{self, Action, Plan};
 use crate::stack::logic::restarts::COUNTER_LABELS;
 use crate::stack::logic::snapshot::{Deployed, Key, Snapshot};
@@ -61,8 +62,13 @@ pub(crate) struct Restored {
 impl Restored {
     pub fn new(summary: &ReleaseSummary, release: Release, current: &mut Current) -> Restored {
         let location = Location::file(&format!("release {}", summary.number));
-        let stored: Vec<&StoredObject> =
+        let mut stored: Vec<&StoredObject> =
             release.objects.iter().filter(|object| !object.traits.one_shot).collect();
+        if release.is_compose {
+            stored.retain(|object| {
+                !policy::is_replaced_network(object.kind, &current.record.name, &current.snapshot)
+            });
+        }
         let mut stack =
             Stack { name: current.record.name.clone(), needs_dns: release.needs_dns, ..Stack::default() };
         for object in &stored {
@@ -71,6 +77,7 @@ impl Restored {
 
         current.snapshot.match_job_names(&stack);
         let current = &*current;
+        policy::add_defaults(&mut stack, release.is_compose, &current.snapshot);
         if release.is_compose {
             ports::keep_deployed(&mut stack, &current.snapshot);
             separation::keep_deployed(&mut stack, &current.snapshot, current.record.settings.separation);

@@ -308,3 +308,22 @@ fn format_1_is_read() {
     assert!(stack.placement_sets[0].volumes[0].external);
     assert!(Release::parse(&json!({"format": 2})).unwrap_err().to_string().contains("newer version"));
 }
+
+#[test]
+fn a_release_older_than_its_policy_gets_the_defaults() {
+    let policy = json!({"networks": ["shop"], "role": "shop"});
+    let exempt = json!({"allow": ["host-network"]});
+    let grants = json!({"version": 1, "grants": [], "policies": {"/shop": policy, "/shop/exempt": exempt}});
+    let app = |id: &str| json!({"id": id, "role": "*", "networks": [{"mode": "host"}]});
+    let deployed = json!([app("/shop/exempt"), app("/shop/web")]);
+    let mut current = current(deployed.clone());
+    current.snapshot.grants = serde_json::from_value(grants).unwrap();
+
+    // Marathon fills in what is left out. A Compose service has the host's network only if its file says so.
+    for (is_compose, networks) in [(false, Value::Null), (true, json!([{"mode": "host"}]))] {
+        let restored = restore(Release { is_compose, ..capture(&deployed) }, &mut current);
+        let [exempt, web] = [0, 1].map(|index| restored.stack.objects[index].definition.to_json());
+        assert_eq!(json!([exempt["role"], exempt["networks"]]), json!(["*", [{"mode": "host"}]]));
+        assert_eq!(json!([web["role"], web["networks"]]), json!([null, networks]));
+    }
+}
