@@ -20,8 +20,8 @@ type Answer = Option<BTreeMap<String, HostPath>>;
 /// The options of the translation, before its images are known.
 pub(crate) fn options(facts: &Facts, options: &Options, agents: &[AgentState]) -> Step<translate::Options> {
     let restrictions = facts.permissions()?.policy.as_ref().map(PathPolicy::restrictions);
-    let of_policy = policy_options(restrictions, &facts.snapshot);
-    let mounts = mount_facts(facts, options, agents, of_policy.are_host_paths_forbidden)?;
+    let defaults = policy_options(restrictions, &facts.snapshot);
+    let mounts = mount_facts(facts, options, agents, defaults.are_host_paths_forbidden)?;
 
     let mut allowed =
         agents.iter().flat_map(|state| TIME_ZONE_FILES.map(|path| state.allows_host_path(path)));
@@ -55,7 +55,7 @@ pub(crate) fn options(facts: &Facts, options: &Options, agents: &[AgentState]) -
             made: options.building.made.clone().unwrap_or_default(),
             ..BuildOptions::default()
         },
-        ..of_policy
+        ..defaults
     })
 }
 

@@ -233,14 +233,14 @@ fn workloads_older_than_their_policy_are_problems_until_submitted_again() {
     assert!(problems(&fixture).is_empty());
 
     fixture.set_policy(&[]);
-    let [of_pod, of_app] = problems(&fixture).try_into().unwrap();
+    let [pod_problem, app_problem] = problems(&fixture).try_into().unwrap();
     assert!(
-        of_pod.starts_with("pod /shop/pod: ") && of_pod.contains("`tepui app update /shop/pod"),
-        "{of_pod}"
+        pod_problem.starts_with("pod /shop/pod: ") && pod_problem.contains("`tepui app update /shop/pod"),
+        "{pod_problem}"
     );
     assert!(
-        of_app.contains("host's network") && of_app.contains("`tepui apply` for the stack shop"),
-        "{of_app}"
+        app_problem.contains("host's network") && app_problem.contains("`tepui apply` for the stack shop"),
+        "{app_problem}"
     );
 
     fixture.set_policy(&[Rule::HostNetwork]);
