@@ -53,6 +53,7 @@ pub(super) fn describe(app: &App, traffic: Option<&AppTraffic>) -> Vec<String> {
     if !classes.is_empty() {
         lines.push(format!("Requests in {}: {}.", latest.period(), classes.join(", ")));
     }
+    lines.extend(latest.waits());
     lines.extend(latest.failures.iter().map(Failure::sentence));
     if !latest.failures.is_empty() && !traffic.last_failure.is_empty() {
         lines.push(format!("The last error: {}", traffic.last_failure));

@@ -21,6 +21,9 @@ pub struct Settings {
     /// upgrade kills nothing.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stops_disk_writers: bool,
+    /// Whether they include `--ingress_wait`. An upgrade doesn't set it, since a load balancer may rely on a quick 503.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lets_requests_wait: bool,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

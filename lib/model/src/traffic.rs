@@ -53,6 +53,10 @@ crate::answers! {
         app_errors: u32,
         failures: Vec<Failure>,
         latencies: Latencies,
+        /// The requests that have begun to wait for an instance. They count under their result once they have one.
+        waited: u32,
+        /// The requests that wait at this moment.
+        waiting: u32,
         /// Details of the last of the `failures`; may be empty.
         last_failure: String,
         /// Why `tepui status` reports that the app's requests fail; empty if it doesn't.
@@ -83,6 +87,8 @@ crate::answers! {
         last_failure: String,
         /// A gateway's current [`AppReport::failing`].
         failing: String,
+        /// The sum of the gateways' current [`AppReport::waiting`].
+        waiting: u64,
         /// False if the master or the app's last gateway is too old to set `failing`.
         is_judged: bool,
     }
@@ -102,6 +108,8 @@ crate::answers! {
         app_errors: u64,
         /// The sum of the `failures`.
         ingress_errors: u64,
+        /// The requests that have waited for an instance, whatever their result.
+        waited: u64,
         /// The most frequent first.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         failures: Vec<Failure>,
@@ -145,6 +153,13 @@ impl Traffic {
             3541.. => "the last hour".to_owned(),
             seconds => format!("the last {} minutes", seconds.div_ceil(60)),
         }
+    }
+
+    /// A sentence about the requests that have waited for an instance, if there are any.
+    pub fn waits(&self) -> Option<String> {
+        let plural = if self.waited == 1 { "" } else { "s" };
+        (self.waited > 0)
+            .then(|| format!("{} request{plural} waited for an instance in {}.", self.waited, self.period()))
     }
 
     /// A sentence about the gateways whose requests are missing, if there are any.

@@ -186,8 +186,8 @@ pub const GATEWAY: Part = Part {
     accepted: "acme_ca_file acme_dir acme_directory acme_dns_domains acme_dns_hook
         acme_eab_key_file acme_eab_key_id acme_email audit_log
         certificates ingress_access_log ingress_access_log_max_size ingress_address ingress_drain_timeout
-        ingress_group ingress_http_port ingress_https_port ingress_proxy_protocol ingress_tcp_ports response_timeout
-        token_lifetime trusted_proxies trusted_services",
+        ingress_group ingress_http_port ingress_https_port ingress_proxy_protocol ingress_tcp_ports ingress_wait
+        response_timeout token_lifetime trusted_proxies trusted_services",
     derived: &[Derived("http_port", "--gateway_port sets the gateway's port")],
 };
 

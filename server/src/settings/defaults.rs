@@ -28,6 +28,9 @@ pub(super) const PRODUCTION: [(&str, &str); 7] = [
     ("restricted_rate_limit", "6000/1mins"),
 ];
 
+/// The default of `--ingress_wait` in new clusters.
+pub const INGRESS_WAIT: &str = "20secs";
+
 /// The agent's flags that take the place of a word in the default of `--host_access`.
 const HOST_LIMITS: [(&str, &str); 8] = [
     ("host_path_volume_dirs", "paths"),
@@ -79,6 +82,14 @@ pub fn apply_disk_guard(settings: Settings, values: &mut FlagValues) {
     }
 }
 
+/// Sets the gateway's default that only new clusters have.
+pub fn apply_ingress_wait(settings: Settings, flags: &mut gateway::Flags) {
+    let flag = &mut flags.ingress.ingress_wait;
+    if settings.lets_requests_wait && settings.defaults == Defaults::Production && !flag.is_given() {
+        flag.set(INGRESS_WAIT);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use model::flags::FlagGroup as _;
@@ -101,6 +112,24 @@ mod tests {
         assert!(stops_writers(new, None) && !stops_writers(new, Some("false")));
         assert!(!stops_writers(upgraded, None) && stops_writers(upgraded, Some("true")));
         assert!(!stops_writers(&new.replace("production", "legacy"), None));
+    }
+
+    #[test]
+    fn only_new_clusters_let_requests_wait_unless_the_flag_is_given() {
+        let seconds = |stored: &str, given: Option<&str>| {
+            let mut flags = gateway::Flags::from(&FlagValues::defaults(gateway::Flags::table()));
+            if let Some(given) = given {
+                flags.ingress.ingress_wait.set(given);
+            }
+            apply_ingress_wait(serde_json::from_str(stored).unwrap(), &mut flags);
+            flags.ingress.ingress_wait.get().unwrap().as_secs()
+        };
+
+        let new = r#"{"defaults": "production", "lets_requests_wait": true}"#;
+        let upgraded = r#"{"defaults": "production", "stops_disk_writers": true}"#;
+        assert_eq!([seconds(new, None), seconds(new, Some("0secs"))], [20, 0]);
+        assert_eq!([seconds(upgraded, None), seconds(upgraded, Some("5secs"))], [0, 5]);
+        assert_eq!(seconds(&new.replace("production", "legacy"), None), 0);
     }
 
     #[test]

@@ -3,6 +3,9 @@
 //!
 //! The verdict takes some seconds to come and to go. So the check also compares the master's figures at several times:
 //! they tell whether the wait is worth it, and whether the errors go on.
+//!
+//! A request that waits for an instance (`--ingress_wait`) has no result yet, so a broken app looks quiet meanwhile. The
+//! comparison therefore begins only when no request waits.
 
 use std::time::Duration;
 
@@ -53,39 +56,69 @@ pub(crate) enum Requests {
 /// Follows the figures of one app.
 #[derive(Debug)]
 pub(crate) struct Check {
+    /// The figures at the start of the comparison, and their time.
     first: AppTraffic,
+    first_time: Duration,
     previous: AppTraffic,
     previous_time: Duration,
     /// The figures after the last report that may include requests from before the check.
     baseline: Option<AppTraffic>,
     /// Since when the app is reported without a break.
     failing_since: Option<Duration>,
+    /// The app's responses in the reports that include no requests from before the check.
+    answered: u64,
 }
 
 impl Check {
     /// `None` if the trigger doesn't apply.
     pub fn begin(first: AppTraffic, trigger: Trigger) -> Option<Check> {
         let lately = Counts::up_to_age(&first, TRAFFIC_STEP);
-        let has_failures =
-            (trigger >= Trigger::Failures || !first.is_judged) && lately.errors() >= MIN_ERRORS;
+        let has_failures = (trigger >= Trigger::Failures || !first.is_judged)
+            && (lately.errors() >= MIN_ERRORS || first.waiting > 0);
         let has_traffic = trigger >= Trigger::Requests && lately.requests >= MIN_REQUESTS;
         if first.failing.is_empty() && !has_failures && !has_traffic {
             return None;
         }
 
-        let previous = first.clone();
-        Some(Check { first, previous, previous_time: Duration::ZERO, baseline: None, failing_since: None })
+        Some(Check {
+            previous: first.clone(),
+            previous_time: Duration::ZERO,
+            first,
+            first_time: Duration::ZERO,
+            baseline: None,
+            failing_since: None,
+            answered: 0,
+        })
     }
 
     /// Takes the figures that were requested `elapsed` after the first ones. `None` while it needs more.
     pub fn observe(&mut self, elapsed: Duration, traffic: &AppTraffic) -> Option<Requests> {
+        let latest = Counts::between(&self.previous, traffic);
         // The report may have arrived right after the previous poll.
-        if self.previous_time >= MIN_COVERAGE && Counts::between(&self.previous, traffic).is_clean() {
+        if self.previous_time >= MIN_COVERAGE && latest.is_clean() && traffic.waiting == 0 {
             return Some(Requests::Unremarkable);
+        }
+        if self.previous_time >= REPORT_INTERVAL {
+            self.answered += latest.answered;
         }
         self.previous.clone_from(traffic);
         self.previous_time = elapsed;
 
+        if traffic.waiting > 0 {
+            self.first.clone_from(traffic);
+            self.first_time = elapsed;
+            self.baseline = None;
+            self.failing_since = None;
+            return (elapsed >= MAX_WAIT).then(|| Requests::Failing {
+                cause: "its requests still wait at the ingress, which can't connect to it".to_owned(),
+                is_down: traffic.waiting > self.answered,
+            });
+        }
+        self.compare(elapsed.saturating_sub(self.first_time), traffic)
+    }
+
+    /// Judges the figures that were requested `elapsed` after `first`.
+    fn compare(&mut self, elapsed: Duration, traffic: &AppTraffic) -> Option<Requests> {
         let all = Counts::between(&self.first, traffic);
         let cause = find_cause(traffic, &all);
         self.failing_since = cause.as_ref().and(self.failing_since.or(Some(elapsed)));
@@ -268,6 +301,46 @@ mod tests {
             let (verdict, seconds) = change(Request::Served, Request::Served, 0..0);
             assert!(verdict == Requests::Unremarkable && seconds <= 7, "{start}: {seconds}");
         }
+    }
+
+    /// Runs a check of an app that serves until second 100. Then its requests wait for some seconds, and later ones have
+    /// the result `then`. The gateway reports errors only after they have gone on for a while.
+    fn run_with_wait(seconds: u32, then: Request) -> (Requests, u32) {
+        let end = 100 + seconds;
+        let request_at = |second: u32| match second {
+            ..100 => Request::Served,
+            _ if second < end => Request::Absent,
+            _ => then,
+        };
+        let traffic_at = |now: u32| {
+            let reported = now / 5 * 5;
+            let is_failing = then == Request::Broken && reported >= end + 8;
+            AppTraffic {
+                failing: if is_failing { "it fails" } else { "" }.to_owned(),
+                waiting: if reported <= end { u64::from(reported - 100) } else { 0 },
+                is_judged: true,
+                ..figures(now, &request_at)
+            }
+        };
+
+        let mut check = Check::begin(traffic_at(105), Trigger::Failures).unwrap();
+        let result_after = |elapsed: u32| {
+            Some((check.observe(Duration::from_secs(elapsed.into()), &traffic_at(105 + elapsed))?, elapsed))
+        };
+        (1..100).find_map(result_after).unwrap()
+    }
+
+    #[test]
+    fn waiting_requests_do_not_hide_a_broken_release() {
+        for seconds in 5..30 {
+            assert_eq!(run_with_wait(seconds, Request::Broken).0, failing(true), "{seconds}");
+
+            let (verdict, elapsed) = run_with_wait(seconds, Request::Served);
+            assert!(verdict == Requests::Unremarkable && elapsed <= seconds, "{seconds}: {elapsed}");
+        }
+
+        let longer_than_the_check = run_with_wait(600, Request::Broken);
+        assert!(matches!(longer_than_the_check, (Requests::Failing { is_down: true, .. }, 30)));
     }
 
     #[test]

@@ -89,7 +89,7 @@ impl<S: AsyncWrite + Unpin + 'static> AsyncWrite for ClientSocket<S> {
         let ClientSocket { stream, connection, public } = &mut *self;
         if let Some(public) = public
             && connection.has_request()
-            && public.poll_departure(&*stream, cx).is_ready()
+            && public.poll_departure(&*stream, connection, cx).is_ready()
         {
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionReset, "the client has left")));
         }

@@ -90,6 +90,8 @@ struct ConnectionInner {
     /// Since when a write has been waiting for a public client to read.
     paused_since: Mutex<Option<Instant>>,
     has_ended: AtomicBool,
+    /// Whether a public client has closed at least its sending side.
+    has_client_closed: AtomicBool,
     shared: Arc<Shared>,
 }
 
@@ -114,6 +116,7 @@ impl ConnectionHandle {
             reader: AtomicWaker::new(),
             paused_since: Mutex::default(),
             has_ended: AtomicBool::default(),
+            has_client_closed: AtomicBool::default(),
             shared,
         }))
     }
@@ -186,6 +189,17 @@ impl ConnectionHandle {
 
     pub(super) fn set_ended(&self) {
         self.0.has_ended.store(true, Ordering::Release);
+    }
+
+    /// Whether a public client has closed or half-closed the connection during a request.
+    pub async fn has_client_closed(&self) -> bool {
+        // With HTTP/1.1 the handler shares its task with the connection, which looks at the socket after each poll.
+        tokio::task::yield_now().await;
+        self.0.has_client_closed.load(Ordering::Relaxed) || self.has_ended()
+    }
+
+    pub(super) fn set_client_closed(&self) {
+        self.0.has_client_closed.store(true, Ordering::Relaxed);
     }
 
     /// Waits until the server shuts down. Endless streams must end then.

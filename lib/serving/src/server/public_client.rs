@@ -43,22 +43,33 @@ impl PublicClient {
     }
 
     /// Ready when the client counts as gone.
-    pub(super) fn poll_departure(&mut self, stream: &dyn Any, cx: &mut Context<'_>) -> Poll<()> {
+    pub(super) fn poll_departure(
+        &mut self,
+        stream: &dyn Any,
+        connection: &ConnectionHandle,
+        cx: &mut Context<'_>,
+    ) -> Poll<()> {
         let Some(socket) = tcp_socket(stream) else { return Poll::Pending };
         if ready!(socket.poll_read_ready(cx)).is_err() {
             return Poll::Ready(());
         }
+        if is_read_closed(socket) {
+            connection.set_client_closed();
+        }
+
         // A socket that is already readable wakes no task when it is closed, so it is checked periodically.
         loop {
             ready!(self.quiet.get_or_insert_with(|| Box::pin(sleep(HALF_CLOSE_TIMEOUT))).as_mut().poll(cx));
             self.quiet = None;
-            if let Some(Ok(readiness)) = socket.ready(Interest::READABLE).now_or_never()
-                && readiness.is_read_closed()
-            {
+            if is_read_closed(socket) {
                 return Poll::Ready(());
             }
         }
     }
+}
+
+fn is_read_closed(socket: &TcpStream) -> bool {
+    matches!(socket.ready(Interest::READABLE).now_or_never(), Some(Ok(readiness)) if readiness.is_read_closed())
 }
 
 fn tcp_socket(stream: &dyn Any) -> Option<&TcpStream> {

@@ -53,6 +53,7 @@ struct AppHistory {
     steps: VecDeque<Step>,
     last_failure: String,
     failing: Option<Failing>,
+    waiting: BTreeMap<SocketAddr, Waiting>,
     is_judged: bool,
 }
 
@@ -61,6 +62,13 @@ struct AppHistory {
 struct Failing {
     cause: String,
     gateway: SocketAddr,
+    report_number: u64,
+}
+
+/// The requests that waited at a gateway when it sent a report.
+#[derive(Debug)]
+struct Waiting {
+    requests: u32,
     report_number: u64,
 }
 
@@ -82,6 +90,7 @@ struct Counts {
     successes: u32,
     client_errors: u32,
     app_errors: u32,
+    waited: u32,
     failures: [u32; MAX_CAUSES],
     latencies: Latencies,
 }
@@ -91,6 +100,7 @@ impl Counts {
         self.successes = self.successes.saturating_add(other.successes);
         self.client_errors = self.client_errors.saturating_add(other.client_errors);
         self.app_errors = self.app_errors.saturating_add(other.app_errors);
+        self.waited = self.waited.saturating_add(other.waited);
         let sums = self.failures.iter_mut().chain(&mut self.latencies);
         for (sum, count) in sums.zip(other.failures.iter().chain(&other.latencies)) {
             *sum = sum.saturating_add(*count);
@@ -117,6 +127,10 @@ impl TrafficHistory {
             }
             if let Some(history) = self.apps.get_mut(&app.path) {
                 history.is_judged = app.is_judged;
+                if app.waiting > 0 {
+                    let waiting = Waiting { requests: app.waiting, report_number: report.number };
+                    history.waiting.insert(report.gateway, waiting);
+                }
                 if !app.failing.is_empty() {
                     let cause = shortened(&app.failing);
                     history.failing =
@@ -147,14 +161,25 @@ impl TrafficHistory {
             });
         }
 
-        let failing = app.failing.as_ref().filter(|failing| self.is_current(failing, time));
+        let failing = app
+            .failing
+            .as_ref()
+            .filter(|failing| self.is_current(failing.gateway, failing.report_number, time));
         let failing = failing.map(|failing| failing.cause.clone()).unwrap_or_default();
-        AppTraffic { recent, hour, points, last_failure, failing, is_judged: app.is_judged }
+
+        let mut waiting = 0;
+        for (gateway, reported) in &app.waiting {
+            if self.is_current(*gateway, reported.report_number, time) {
+                waiting += u64::from(reported.requests);
+            }
+        }
+        AppTraffic { recent, hour, points, last_failure, failing, waiting, is_judged: app.is_judged }
     }
 
-    fn is_current(&self, failing: &Failing, time: u32) -> bool {
-        self.gateways.get(&failing.gateway).is_some_and(|gateway| {
-            gateway.number == failing.report_number && time.saturating_sub(gateway.reported) <= MAX_SILENCE
+    /// Whether a report is the last of its gateway, and recent.
+    fn is_current(&self, gateway: SocketAddr, report_number: u64, time: u32) -> bool {
+        self.gateways.get(&gateway).is_some_and(|gateway| {
+            gateway.number == report_number && time.saturating_sub(gateway.reported) <= MAX_SILENCE
         })
     }
 
@@ -186,6 +211,7 @@ impl TrafficHistory {
         self.pruned = current;
         self.apps.retain(|_, app| {
             app.steps.retain(|step| step.number + TRAFFIC_POINTS > current);
+            app.waiting.retain(|gateway, _| self.gateways.contains_key(gateway));
             !app.steps.is_empty()
         });
         self.gateways.retain(|_, gateway| gateway.reported / TRAFFIC_STEP + TRAFFIC_POINTS > current);
@@ -202,6 +228,7 @@ impl TrafficHistory {
             successes: report.successes,
             client_errors: report.client_errors,
             app_errors: report.app_errors,
+            waited: report.waited,
             latencies: report.latencies,
             ..Counts::default()
         };
@@ -251,6 +278,7 @@ impl TrafficHistory {
             client_errors,
             app_errors,
             ingress_errors,
+            waited: u64::from(counts.waited),
             failures,
             p50_ms: percentile(&counts.latencies, 50),
             p95_ms: percentile(&counts.latencies, 95),
@@ -275,7 +303,7 @@ impl TrafficHistory {
 }
 
 fn has_requests(report: &AppReport) -> bool {
-    let counts = [report.successes, report.client_errors, report.app_errors];
+    let counts = [report.successes, report.client_errors, report.app_errors, report.waited, report.waiting];
     !report.failures.is_empty() || counts.iter().chain(&report.latencies).any(|count| *count > 0)
 }
 
@@ -339,6 +367,19 @@ mod tests {
 
         fixture.report(75, 1, 3, failing());
         assert_eq!(fixture.web(95).failing, "");
+    }
+
+    #[test]
+    fn requests_wait_until_their_gateway_omits_them_or_falls_silent() {
+        let mut fixture = Fixture::new();
+        let waits = |waited, waiting| vec![AppReport { waited, waiting, ..successes("/web", 0) }];
+        fixture.report(0, 1, 0, waits(3, 3));
+        fixture.report(0, 2, 0, waits(2, 1));
+        assert_eq!(fixture.web(0).waiting, 4);
+
+        fixture.report(5, 1, 1, Vec::new());
+        assert_eq!(fixture.web(5).waiting, 1);
+        assert_eq!((fixture.web(30).waiting, fixture.web(30).hour.waited), (0, 5));
     }
 
     #[test]

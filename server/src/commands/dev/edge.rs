@@ -84,6 +84,7 @@ pub async fn start_gateway(
         gateway_flags.http_port.set(port);
         gateway_flags.ingress.ingress_http_port.set(ingress);
         gateway_flags.ingress.ingress_drain_timeout.set("2secs");
+        gateway_flags.ingress.ingress_wait.set(crate::settings::defaults::INGRESS_WAIT);
         gateway_flags.ingress.ingress_address.set(Ipv4Addr::LOCALHOST);
 
         // Port 0 means that any port was wanted, and the name server doesn't say which it has.

@@ -22,7 +22,7 @@ use crate::commands::join;
 use crate::history::History;
 use crate::process::{AgentPart, ChronosPart, Config, DnsPart, MarathonPart, MasterPart};
 use crate::settings::catalog::{AGENT, CHRONOS, DNS, GATEWAY, MARATHON, MASTER, Part};
-use crate::settings::defaults::apply_disk_guard;
+use crate::settings::defaults::{apply_disk_guard, apply_ingress_wait};
 
 /// The storage on which the control plane runs.
 #[derive(Clone, Copy)]
@@ -254,6 +254,7 @@ impl<'a> Components<'a> {
         let layout = self.handle.layout();
         let ports = self.handle.ports();
         let mut flags: gateway::Flags = self.flags_of(&GATEWAY);
+        apply_ingress_wait(cluster::Settings { defaults: self.defaults, ..self.settings() }, &mut flags);
         flags.ip.set(self.flags.gateway_address(self.handle.address(), ports.gateway)?.ip());
         flags.dns.set(SocketAddr::from((Ipv4Addr::LOCALHOST, self.flags.ports.dns_http(self.settings())?)));
         flags.tls.client.ssl_dir.set(layout.tls().display());

@@ -185,6 +185,7 @@ impl State {
             settings: Settings {
                 defaults: Defaults::Production,
                 stops_disk_writers: true,
+                lets_requests_wait: true,
                 ..Settings::default()
             },
         };

@@ -78,11 +78,12 @@ impl Requests {
         let hour = &traffic.hour;
         let mut notes = Vec::new();
         let mut charts = None;
-        if hour.requests == 0 {
-            notes.push(format!("None in {}.", hour.period()));
-        } else {
+        if hour.requests > 0 {
             charts = Some(Charts::new(traffic));
+        } else if hour.waited == 0 {
+            notes.push(format!("None in {}.", hour.period()));
         }
+        notes.extend(hour.waits());
         notes.extend(hour.incompleteness());
         Requests { charts, notes }
     }
@@ -162,6 +163,15 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn requests_that_waited_are_shown_even_before_their_response() {
+        let traffic = json!({"hour": {"seconds": 3600, "waited": 12}});
+
+        let requests = Requests::new(&serde_json::from_value(traffic).unwrap());
+
+        assert_eq!(requests.notes, ["12 requests waited for an instance in the last hour."]);
+    }
 
     #[test]
     fn results_are_stacked_and_rare_errors_stay_visible() {

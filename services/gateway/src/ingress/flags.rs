@@ -24,6 +24,9 @@ model::flags! {
         /// Time for in-flight requests and connections on the ingress ports to finish after SIGTERM. New clients are
         /// served meanwhile.
         ingress_drain_timeout | visitors_drain_timeout: Duration = "30secs",
+        /// While an app has no instance that accepts connections, its requests wait during this first part of the outage
+        /// instead of getting 502 or 503; 0secs turns that off. 20secs in new clusters of `tepui server`.
+        ingress_wait: Duration = "0secs",
         /// File that gets a line of JSON for each ingress request, without its query and credentials, such as
         /// /var/log/tepui/access.log. [default: none]
         ingress_access_log: Option<PathBuf>,

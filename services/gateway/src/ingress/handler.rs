@@ -1,13 +1,12 @@
-//! Handles ingress requests: finds the app by host name and path, and proxies the request to one of its
-//! instances.
+//! Handles ingress requests: finds the app by host name and path, and applies the rules of its route. `forwarding` takes
+//! the request from there to an instance.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use http::header::{CONNECTION, HOST, HeaderName, HeaderValue, RETRY_AFTER};
-use http::{HeaderMap, Method, Request, Response, StatusCode, Version};
+use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, Version};
 use security::cookies;
 use serving::body::Body;
 use serving::responses::text;
@@ -18,14 +17,16 @@ use super::acme::Challenges;
 use super::compression::{Compressor, negotiate};
 use super::cors::CorsHeaders;
 use super::default_route::{DefaultRouter, Fallback};
+use super::forwarding::Visit;
 use super::labels::{HeaderEdit, RouteOptions};
 use super::middlewares::{Middlewares, forward_prefix};
 use super::outcomes::{AccessLog, Cause, Recording};
 use super::routes::{Route, RoutingTable, without_port};
 use super::sticky;
 use super::stopped::StoppedHosts;
+use super::waiting::WaitingRoom;
 use crate::paths;
-use crate::proxy::{ClientInfo, FailureCause, ReverseProxy, Upstream, UsedUpstream};
+use crate::proxy::{ClientInfo, ReverseProxy, Unsent};
 
 /// `Retry-After` in seconds for an app without a healthy instance.
 const RETRY_SECONDS: &str = "5";
@@ -49,10 +50,34 @@ pub(super) struct Handler {
     pub(super) challenges: Challenges,
     pub(super) middlewares: Middlewares,
     pub(super) compressor: Compressor,
+    pub(super) waiting_room: WaitingRoom,
     /// The HTTPS port, if there is one.
     pub(super) https_port: Option<u16>,
     pub(super) counters: Arc<Counters>,
     pub(super) access_log: Option<Arc<AccessLog>>,
+}
+
+/// What has selected the route of a request, before the route's rules changed it.
+pub(super) struct Target {
+    uri: Uri,
+    host: Option<HeaderValue>,
+    version: Version,
+    app_port: Option<u16>,
+}
+
+impl Target {
+    fn new<B>(request: &Request<B>, app_port: Option<u16>) -> Target {
+        let host = request.headers().get(HOST).cloned();
+        Target { uri: request.uri().clone(), host, version: request.version(), app_port }
+    }
+
+    fn to_request(&self) -> Request<()> {
+        let mut request = Request::new(());
+        *request.uri_mut() = self.uri.clone();
+        *request.version_mut() = self.version;
+        request.headers_mut().extend(self.host.clone().map(|host| (HOST, host)));
+        request
+    }
 }
 
 impl Handler {
@@ -97,6 +122,7 @@ impl Handler {
             return with_cause(text(StatusCode::SERVICE_UNAVAILABLE, &why), Cause::RouteClosed);
         }
 
+        let target = self.waiting_room.is_open().then(|| Target::new(&request, app_port));
         let mut cors = CorsHeaders::default();
         for position in 0..=options.middlewares.len() {
             if let Some(refusal) = self.check_client(options, position, &request, &client) {
@@ -141,12 +167,59 @@ impl Handler {
         }
 
         let encoding = options.compression.as_ref().and_then(|compression| negotiate(compression, &request));
-        let response = self.forward(route, request, connection, &client, &mut recording.instance).await;
+        cookies::remove_sessions(request.headers_mut());
+        edit_request(request.headers_mut(), &options.request_headers);
+
+        let sticky_cookies =
+            if options.is_sticky { sticky::instances(&route.app, request.headers()) } else { Vec::new() };
+        let visit = Visit { connection, client: &client, sticky_cookies };
+        let response = match self.send(route, Unsent::New(request), &visit, &mut recording.instance).await {
+            Ok(response) => response,
+            // Boxed, since few requests get here.
+            Err(unsent) => {
+                Box::pin(self.wait_and_send(route.clone(), unsent, target.as_ref(), &visit, recording)).await
+            }
+        };
+
         let mut response = cors.add_to(response);
-        if let Some(compression) = &options.compression {
+        if let Some(route) = &recording.route
+            && let Some(compression) = &route.options.compression
+        {
             self.compressor.apply(compression, encoding, &mut response);
         }
         response
+    }
+
+    /// The current route of a request that has passed the rules of `former`. None if it belongs to another app or has
+    /// other rules, such as a login that the request hasn't passed.
+    pub(super) fn find_successor(
+        &self,
+        former: &Route,
+        target: &Target,
+        visit: &Visit<'_>,
+    ) -> Option<Arc<Route>> {
+        let mut request = target.to_request();
+        let matched = self.find_route(&request, visit.connection, visit.client, target.app_port).ok()?;
+        let is_routed_by_path = matched.is_some() && target.app_port.is_none();
+        let route = match matched {
+            Some(route) => route,
+            // The default route of the HTTPS port gets whole connections, and no requests.
+            None if target.app_port.is_some() || ClientInfo::from(visit.connection).is_encrypted => {
+                return None;
+            }
+            None => match self.default_router.decide(false, host(&request)?) {
+                Fallback::Route(route) => route,
+                _ => return None,
+            },
+        };
+        if !Arc::ptr_eq(&route.outage, &former.outage) || route.options != former.options {
+            return None;
+        }
+
+        let stripped = paths::strip_prefix(request.uri_mut(), &route.options.stripped);
+        let is_ambiguous =
+            is_routed_by_path && self.may_leave_route(&route, stripped, &request, visit.client);
+        (!is_ambiguous).then_some(route)
     }
 
     /// Checks the client's network and protocol, if the route does so after `position` of its middlewares.
@@ -289,61 +362,6 @@ impl Handler {
             }
         }
     }
-
-    /// Picks instances, preferring pinned and sticky ones, and proxies the request with the route's header edits.
-    /// `used_instance` gets the instance that has answered, or else the first that was tried.
-    async fn forward(
-        &self,
-        route: &Route,
-        mut request: Box<Request<RequestBody>>,
-        connection: &ConnectionHandle,
-        client: &ClientInfo,
-        used_instance: &mut Option<SocketAddr>,
-    ) -> Response<Body> {
-        cookies::remove_sessions(request.headers_mut());
-        edit_request(request.headers_mut(), &route.options.request_headers);
-
-        let is_sticky = route.options.is_sticky;
-        let sticky_cookies =
-            if is_sticky { sticky::instances(&route.app, request.headers()) } else { Vec::new() };
-        let pinned = self.proxy.pinned(connection, client);
-        let pinned = pinned.into_iter().filter_map(|address| route.instances.cookie_at(address));
-        let instances = route.instances.choose(pinned.chain(sticky_cookies.iter().map(String::as_str)));
-
-        if instances.is_empty() {
-            self.counters.unavailable.fetch_add(1, Ordering::Relaxed);
-            let cause = if route.has_tasks { Cause::NoHealthyInstance } else { Cause::NoRunningInstance };
-            return with_cause(
-                unavailable("No healthy instance is available; try again in a few seconds"),
-                cause,
-            );
-        }
-
-        let upstreams = instances.iter().map(|instance| Upstream {
-            address: instance.address,
-            tls: route.options.is_app_encrypted.then(|| instance.address.ip().to_string()),
-            load: Some(instance.load.clone()),
-            options: route.options.upstream,
-        });
-        let upstreams: Vec<Upstream> = upstreams.collect();
-
-        *used_instance = upstreams.first().map(|upstream| upstream.address);
-        let mut response = self.proxy.forward(request, &upstreams, connection, client).await;
-        // Without the extension, the first upstream has answered.
-        let used = response.extensions().get::<UsedUpstream>().map_or(0, |used| used.0);
-        *used_instance = upstreams.get(used).map(|upstream| upstream.address);
-
-        edit_headers(response.headers_mut(), &route.options.response_headers);
-        cookies::protect_sessions(response.headers_mut());
-        if is_sticky
-            && response.extensions().get::<FailureCause>().is_none()
-            && let Some(instance) = instances.get(used)
-            && !sticky_cookies.contains(&instance.cookie)
-        {
-            sticky::remember(&route.app, &instance.cookie, response.headers_mut());
-        }
-        response
-    }
 }
 
 /// Applies a route's edits to a request, after removing everything with which the client could undo them.
@@ -423,14 +441,14 @@ fn redirect(method: &Method, target: &str) -> Response<Body> {
     crate::redirect(status, target)
 }
 
-fn unavailable(message: &str) -> Response<Body> {
+pub(super) fn unavailable(message: &str) -> Response<Body> {
     let mut response = text(StatusCode::SERVICE_UNAVAILABLE, message);
     response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static(RETRY_SECONDS));
     response
 }
 
 /// Marks a response as a failure of the ingress.
-fn with_cause(mut response: Response<Body>, cause: Cause) -> Response<Body> {
+pub(super) fn with_cause(mut response: Response<Body>, cause: Cause) -> Response<Body> {
     response.extensions_mut().insert(cause);
     response
 }

@@ -8,6 +8,7 @@ use discovery::TaskKey;
 
 use super::load::UpstreamLoad;
 use super::outcomes::InstanceFailures;
+use super::waiting::PortProbe;
 
 /// Maximum number of instances that a request is tried on.
 const MAX_ATTEMPTS: usize = 3;
@@ -20,6 +21,7 @@ pub(super) struct Instance {
     pub(super) cookie: String,
     pub(super) load: Arc<UpstreamLoad>,
     pub(super) failures: InstanceFailures,
+    pub(super) probe: PortProbe,
 }
 
 impl Instance {
@@ -27,7 +29,13 @@ impl Instance {
         let id = format!("{} {} {address}", task.0.as_str(), task.1.as_str());
         let hash = ring::digest::digest(&ring::digest::SHA256, id.as_bytes());
         let cookie = hex::encode(&hash.as_ref()[..8]);
-        Instance { address, cookie, load: Arc::default(), failures: InstanceFailures::default() }
+        Instance {
+            address,
+            cookie,
+            load: Arc::default(),
+            failures: InstanceFailures::default(),
+            probe: PortProbe::default(),
+        }
     }
 }
 

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! The labels are those of marathon-lb and Traefik ([`labels`]). An instance that is unhealthy or being killed gets
-//! no new requests, but finishes those in flight.
+//! no new requests, but finishes those in flight. While an app has no instance, its requests may wait ([`waiting`]).
 
 mod acme;
 mod announce;
@@ -19,6 +19,7 @@ mod cors;
 mod default_route;
 mod fair_queue;
 mod flags;
+mod forwarding;
 mod handler;
 mod instances;
 mod load;
@@ -40,6 +41,9 @@ mod stopped;
 mod tcp;
 #[cfg(test)]
 mod tests;
+mod waiting;
+#[cfg(test)]
+mod waiting_tests;
 mod wanted;
 
 use std::io;
@@ -72,6 +76,7 @@ use routes::{Hold, RoutingTable, TableBuilder, Wanted};
 use servers::{Generation, Servers};
 use stopped::StoppedHosts;
 use tcp::TcpPorts;
+use waiting::WaitingRoom;
 
 pub(crate) use acme::ChallengeRelay;
 pub use acme::ClusterStore;
@@ -226,6 +231,7 @@ impl Ingress {
             challenges: tls.as_ref().map(|tls| tls.challenges.clone()).unwrap_or_default(),
             middlewares: Middlewares::new(),
             compressor: Compressor::new(),
+            waiting_room: WaitingRoom::new(settings.wait),
             https_port: addresses[1].map(|address| address.port()),
             counters: counters.clone(),
             access_log: access_log.clone(),

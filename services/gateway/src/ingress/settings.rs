@@ -25,6 +25,8 @@ pub struct IngressSettings {
     /// Whether trusted proxies use the PROXY protocol.
     pub(super) has_proxy_protocol: bool,
     pub(super) drain_timeout: Duration,
+    /// The part of an app's outage during which its requests wait.
+    pub(super) wait: Duration,
     pub(super) access_log: Option<AccessLogSettings>,
     /// Apps of this group can be reached.
     pub(crate) group: String,
@@ -56,6 +58,7 @@ impl IngressSettings {
             tcp_ports: tcp_ports(flags)?,
             has_proxy_protocol: flags.ingress_proxy_protocol.get()?,
             drain_timeout: flags.ingress_drain_timeout.get()?,
+            wait: flags.ingress_wait.get()?,
             access_log: AccessLogSettings::from_flags(flags)?,
             group: flags.ingress_group.non_empty().trim().to_owned(),
             certificates: flags.certificates.path(),

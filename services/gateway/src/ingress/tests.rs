@@ -91,6 +91,7 @@ impl Cluster {
             tcp_ports: Ranges::default(),
             has_proxy_protocol: false,
             drain_timeout: testkit::timeout_secs(30),
+            wait: Duration::ZERO,
             access_log: None,
             group: "external".to_owned(),
             certificates: None,

@@ -32,6 +32,8 @@ pub(super) struct Failure {
     outcome: Outcome,
     /// The request, if it may be sent again.
     pub request: Option<Box<Request<OutgoingBody>>>,
+    /// Whether the last server was unreachable, and no earlier attempt can have been processed.
+    pub is_unsent: bool,
 }
 
 /// The head of a request that may be retried. Only idempotent requests without a body qualify, because the server
@@ -74,7 +76,7 @@ impl Link {
 
 impl Failure {
     fn new(error: SendError, upstream: &Upstream, was_reused: bool, progress: Option<&Progress>) -> Failure {
-        let failed = |error, outcome, request| Failure { error, outcome, request };
+        let failed = |error, outcome, request| Failure { error, outcome, request, is_unsent: false };
         let blamed = |error| ProxyError::Upstream(upstream.address, error);
         if progress.is_some_and(|progress| progress.has_failed()) {
             return failed(ProxyError::BrokenRequest, Outcome::Final, None);
@@ -116,6 +118,7 @@ impl ReverseProxy {
         let started = Instant::now();
         let mut index = upstreams.iter().position(|upstream| !has_failed(upstream)).unwrap_or(0);
         let mut attempts = Attempts::default();
+        let mut may_be_processed = false;
         // Listed only after a failure, to save an allocation.
         let mut untried: Option<Vec<usize>> = None;
         // Giving up on a lost host only helps if another server can take the request.
@@ -132,6 +135,7 @@ impl ReverseProxy {
             };
 
             attempts.record(failure.outcome);
+            may_be_processed |= !matches!(failure.outcome, Outcome::Unreachable | Outcome::Unprocessed);
             let others =
                 untried.get_or_insert_with(|| (0..upstreams.len()).filter(|other| *other != index).collect());
             let decision = decide(&Situation {
@@ -154,7 +158,10 @@ impl ReverseProxy {
             let Some(again) = failure.request.take().or_else(spare) else { return Err(failure) };
             match decision {
                 Decision::Stop => return Err(failure),
-                Decision::Exhausted => return Err(Failure { request: Some(again), ..failure }),
+                Decision::Exhausted => {
+                    let is_unsent = failure.outcome == Outcome::Unreachable && !may_be_processed;
+                    return Err(Failure { request: Some(again), is_unsent, ..failure });
+                }
                 Decision::SameServer { pause } if pause.is_zero() => {}
                 Decision::SameServer { pause } => Box::pin(sleep(pause)).await,
                 Decision::NextServer => {
@@ -184,7 +191,7 @@ impl ReverseProxy {
                 self.http2_pool(delivery).retire(upstream);
                 let error = UpstreamError::from(io::Error::from(ErrorKind::HostUnreachable));
                 let error = ProxyError::Upstream(upstream.address, error);
-                Err(Failure { error, outcome: Outcome::HostLost, request: None })
+                Err(Failure { error, outcome: Outcome::HostLost, request: None, is_unsent: false })
             }
         }
     }
@@ -205,7 +212,12 @@ impl ReverseProxy {
                 Ok(link) => link,
                 Err(error) => {
                     let error = ProxyError::Upstream(upstream.address, error);
-                    return Err(Failure { error, outcome: Outcome::Unreachable, request: Some(request) });
+                    return Err(Failure {
+                        error,
+                        outcome: Outcome::Unreachable,
+                        request: Some(request),
+                        is_unsent: false,
+                    });
                 }
             },
         };

@@ -30,16 +30,18 @@ use std::time::Duration;
 
 use http::header::{EXPECT, HOST, HeaderValue};
 use http::{HeaderMap, Method, Request, Response};
+use http_body::Body as _;
 use security::ClientTls;
 use serving::body::Body;
 use serving::server::{ConnectionHandle, RequestBody, Workers};
 
 use crate::ingress::UpstreamLoad;
-use attempts::{Delivery, Repeatable};
+use attempts::{Delivery, Failure, Repeatable};
 use body::OutgoingBody;
 use error::ProxyError;
 use pool::Pool;
 use private::PrivatePool;
+use upgrade::Upgrade;
 
 pub(crate) use client::{ClientInfo, TrustedProxies};
 pub(crate) use error::{FailureCause, FailureKind};
@@ -61,6 +63,37 @@ pub(crate) struct Upstream {
 /// In a response's extensions: the index of the upstream server that has sent it, if there were several.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UsedUpstream(pub usize);
+
+/// A request that has reached no upstream server. Its body is unread.
+pub(crate) enum Unsent {
+    New(Box<Request<RequestBody>>),
+    /// No connection could be opened. It may only go to upstream servers with the same options.
+    Returned(Box<Returned>),
+}
+
+pub(crate) struct Returned {
+    prepared: Prepared,
+    error: ProxyError,
+}
+
+/// A request whose head is rewritten for upstream servers.
+struct Prepared {
+    request: Box<Request<OutgoingBody>>,
+    upgrade: Option<Upgrade>,
+    is_http2: bool,
+    private: Option<Arc<PrivatePool>>,
+    failover: Option<Failover>,
+}
+
+impl Unsent {
+    /// The length of the body, if it is known.
+    pub fn body_length(&self) -> Option<u64> {
+        match self {
+            Unsent::New(request) => request.body().size_hint().exact(),
+            Unsent::Returned(returned) => returned.prepared.request.body().size_hint().exact(),
+        }
+    }
+}
 
 /// Settings of a [`ReverseProxy`].
 #[derive(Clone, Debug)]
@@ -143,31 +176,95 @@ impl ReverseProxy {
         connection: &ConnectionHandle,
         client: &ClientInfo,
     ) -> Response<Body> {
-        let shard = self.pool.own_shard();
-        shard.requests.fetch_add(1, Ordering::Relaxed);
-        let private = self.pool.private.get(request.headers(), connection, client);
-        match self.exchange(request, upstreams, client, private.as_deref()).await {
-            Ok(response) => response,
-            Err(error) => {
-                shard.failures.fetch_add(1, Ordering::Relaxed);
-                error.into_response()
+        let sent = self.try_forward(Unsent::New(request), upstreams, connection, client).await;
+        sent.unwrap_or_else(|unsent| self.give_up(unsent))
+    }
+
+    /// Like [`Self::forward`], but hands the request back if it has reached no upstream server.
+    pub async fn try_forward(
+        &self,
+        unsent: Unsent,
+        upstreams: &[Upstream],
+        connection: &ConnectionHandle,
+        client: &ClientInfo,
+    ) -> Result<Response<Body>, Unsent> {
+        let Some(first) = upstreams.first() else { return Err(unsent) };
+        let prepared = match unsent {
+            Unsent::New(request) => self.prepare(request, first, connection, client),
+            Unsent::Returned(returned) => Ok(returned.prepared),
+        };
+        let Prepared { request, upgrade, is_http2, private, failover } = match prepared {
+            Ok(prepared) => prepared,
+            Err(error) => return Ok(self.fail(error)),
+        };
+
+        let answered = if let Some(failover) = failover {
+            Box::pin(self.send_to_leader(request, first.clone(), failover)).await
+        } else {
+            let repeatable = Repeatable::copy_if(&request, request.method().is_idempotent());
+            let delivery =
+                Delivery { is_http2, repeatable: repeatable.as_ref(), private: private.as_deref() };
+            match self.send_to_any(request, upstreams, delivery).await {
+                Err(Failure { error, request: Some(request), is_unsent: true, .. }) => {
+                    let prepared = Prepared { request, upgrade, is_http2, private, failover: None };
+                    return Err(Unsent::Returned(Box::new(Returned { prepared, error })));
+                }
+                sent => sent.map_err(|failure| failure.error),
             }
+        };
+        let mut answer = match answered {
+            Ok(answer) => answer,
+            Err(error) => return Ok(self.fail(error)),
+        };
+
+        headers::prepare_response(&mut answer.response);
+        if upstreams.len() > 1 {
+            answer.response.extensions_mut().insert(UsedUpstream(answer.upstream));
+        }
+
+        let response = match upgrade {
+            Some(upgrade) if upgrade::is_accepted(&answer.response) => upgrade.connect(answer, &self.pool),
+            _ if answer.is_early_error() => Box::pin(answer.into_whole_response()).await,
+            _ => Ok(answer.into_response()),
+        };
+        Ok(response.unwrap_or_else(|error| self.fail(error)))
+    }
+
+    /// The response to a request that won't be tried again.
+    pub fn give_up(&self, unsent: Unsent) -> Response<Body> {
+        match unsent {
+            Unsent::New(_) => {
+                self.pool.own_shard().requests.fetch_add(1, Ordering::Relaxed);
+                self.fail(ProxyError::NoUpstream)
+            }
+            Unsent::Returned(returned) => self.fail(returned.error),
         }
     }
 
-    /// Rewrites the request's head, sends it to the leader or to any upstream, and converts the response.
-    async fn exchange(
+    /// Whether a connection to an upstream server can be opened. Nothing is sent on it.
+    pub async fn can_connect(&self, upstream: &Upstream) -> bool {
+        connection::connect(upstream, &self.settings).await.is_ok()
+    }
+
+    fn fail(&self, error: ProxyError) -> Response<Body> {
+        self.pool.own_shard().failures.fetch_add(1, Ordering::Relaxed);
+        error.into_response()
+    }
+
+    /// Counts a request, and rewrites its head for upstream servers like `first`.
+    fn prepare(
         &self,
         mut request: Box<Request<RequestBody>>,
-        upstreams: &[Upstream],
+        first: &Upstream,
+        connection: &ConnectionHandle,
         client: &ClientInfo,
-        private: Option<&PrivatePool>,
-    ) -> Result<Response<Body>, ProxyError> {
+    ) -> Result<Prepared, ProxyError> {
+        self.pool.own_shard().requests.fetch_add(1, Ordering::Relaxed);
         if *request.method() == Method::CONNECT {
             return Err(ProxyError::Connect);
         }
-        let first = upstreams.first().ok_or(ProxyError::NoUpstream)?;
 
+        let private = self.pool.private.get(request.headers(), connection, client);
         let upgrade = upgrade::take(&mut request);
         let (mut head, body) = request.into_parts();
         let is_http2 = first.options.is_http2 && upgrade.is_none();
@@ -196,24 +293,6 @@ impl ReverseProxy {
             body::hold_until_continue(&mut request);
         }
 
-        let mut answer = match head.extensions.remove::<Failover>() {
-            Some(failover) => Box::pin(self.send_to_leader(request, first.clone(), failover)).await?,
-            None => {
-                let repeatable = Repeatable::copy_if(&request, request.method().is_idempotent());
-                let delivery = Delivery { is_http2, repeatable: repeatable.as_ref(), private };
-                self.send_to_any(request, upstreams, delivery).await.map_err(|failure| failure.error)?
-            }
-        };
-
-        headers::prepare_response(&mut answer.response);
-        if upstreams.len() > 1 {
-            answer.response.extensions_mut().insert(UsedUpstream(answer.upstream));
-        }
-
-        match upgrade {
-            Some(upgrade) if upgrade::is_accepted(&answer.response) => upgrade.connect(answer, &self.pool),
-            _ if answer.is_early_error() => Box::pin(answer.into_whole_response()).await,
-            _ => Ok(answer.into_response()),
-        }
+        Ok(Prepared { request, upgrade, is_http2, private, failover: head.extensions.remove() })
     }
 }

@@ -68,7 +68,7 @@ impl Baseline {
     fn advance(&mut self, totals: Vec<AppTotals>) -> Vec<AppReport> {
         let mut previous = std::mem::take(&mut self.0);
         let mut reports = Vec::new();
-        for AppTotals { path, counts, last_failure, failing, .. } in totals {
+        for AppTotals { path, counts, waiting, last_failure, failing, .. } in totals {
             let Some(path) = path else { continue };
             let before =
                 previous.remove(&path).filter(|before| !is_reset(before, &counts)).unwrap_or_default();
@@ -76,10 +76,13 @@ impl Baseline {
                 || counts.failures != before.failures
                 || counts.latency_buckets != before.latency_buckets
                 || failing.is_some()
+                || counts.waited != before.waited
+                || waiting > 0
             {
                 let mut report = AppReport {
                     path: path.clone(),
                     failing: failing.unwrap_or_default(),
+                    waiting: u32::try_from(waiting).unwrap_or(u32::MAX),
                     is_judged: true,
                     ..difference(&before, &counts)
                 };
@@ -128,6 +131,7 @@ fn difference(before: &Counts, after: &Counts) -> AppReport {
         successes: informational.saturating_add(ok).saturating_add(redirects),
         client_errors,
         app_errors,
+        waited: added(before.waited, after.waited),
         latencies: std::array::from_fn(|bucket| {
             added(before.latency_buckets[bucket], after.latency_buckets[bucket])
         }),
@@ -160,6 +164,7 @@ mod tests {
             app: "/web".to_owned(),
             path: Some("/web".to_owned()),
             counts,
+            waiting: 0,
             last_failure: None,
             failing: None,
         }]
@@ -195,6 +200,18 @@ mod tests {
         totals[0].failing = Some("it breaks".to_owned());
 
         assert_eq!(baseline.advance(totals)[0].failing, "it breaks");
+    }
+
+    #[test]
+    fn a_request_is_reported_as_waiting_for_as_long_as_it_waits() {
+        let mut baseline = Baseline::default();
+        let mut totals = totals([0; 5], &[]);
+        totals[0].counts.waited = 2;
+        totals[0].waiting = 2;
+
+        let reports = [baseline.advance(totals.clone()).remove(0), baseline.advance(totals).remove(0)];
+
+        assert_eq!(reports.map(|report| [report.waited, report.waiting]), [[2, 2], [0, 2]]);
     }
 
     #[test]

@@ -89,7 +89,8 @@ impl DefaultRouter {
         self.decide(is_tls, host)
     }
 
-    fn decide(&self, is_tls: bool, host: &str) -> Fallback {
+    /// Like [`DefaultRouter::find`], but without waiting.
+    pub(super) fn decide(&self, is_tls: bool, host: &str) -> Fallback {
         let table = self.routes.borrow().clone();
         self.decide_in(&table, is_tls, host)
     }

@@ -40,6 +40,8 @@ pub(crate) struct Counts {
     /// requests. Each request is in exactly one bucket.
     pub latency_buckets: [u64; BUCKETS],
     pub latency_sum: Duration,
+    /// The requests that have begun to wait for an instance.
+    pub waited: u64,
     /// The requests that the ingress has failed, without causes that never occurred. They also count in `by_class`.
     pub failures: BTreeMap<Cause, u64>,
 }
@@ -79,6 +81,8 @@ pub(in crate::ingress) struct AppCounters {
     by_class: [AtomicU64; CLASSES],
     latency_buckets: [AtomicU64; BUCKETS],
     latency_micros: AtomicU64,
+    waited: AtomicU64,
+    waiting: AtomicU64,
     /// Responses of the app itself that didn't break, since the last [`AppCounters::take_successes`].
     successes: AtomicU64,
     /// The client of the last success.
@@ -115,6 +119,22 @@ impl AppCounters {
         let bucket = LATENCY_BOUNDS.iter().take_while(|bound| latency > **bound).count();
         self.latency_buckets[bucket].fetch_add(1, Ordering::Relaxed);
         self.latency_micros.fetch_add(u64::try_from(latency.as_micros()).unwrap_or(0), Ordering::Relaxed);
+    }
+
+    pub(super) fn add_waited(&self) {
+        self.waited.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn begin_wait(&self) {
+        self.waiting.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn end_wait(&self) {
+        self.waiting.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn waiting(&self) -> u64 {
+        self.waiting.load(Ordering::Relaxed)
     }
 
     pub(super) fn set_has_answered(&self) {
@@ -168,6 +188,7 @@ impl AppCounters {
             by_class: self.by_class.each_ref().map(load),
             latency_buckets: self.latency_buckets.each_ref().map(load),
             latency_sum: Duration::from_micros(load(&self.latency_micros)),
+            waited: load(&self.waited),
             failures,
         }
     }

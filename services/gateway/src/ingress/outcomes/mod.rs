@@ -50,6 +50,8 @@ pub(crate) struct AppTotals {
     /// None for tasks of other schedulers than Marathon and Chronos.
     pub path: Option<String>,
     pub counts: Counts,
+    /// The requests that wait for an instance at this moment.
+    pub waiting: u64,
     pub last_failure: Option<LastFailure>,
     /// Why `tepui status` reports that its requests fail. Deploys follow this verdict.
     pub failing: Option<String>,
@@ -64,6 +66,7 @@ impl Outcomes {
                 app: app.clone(),
                 path: counters.path.clone(),
                 counts: counters.counts(),
+                waiting: counters.waiting(),
                 last_failure: counters.last_failure(),
                 failing: counters.failing(),
             })

@@ -17,13 +17,14 @@ use serving::body::{Body, BodyError};
 
 use super::counters::ClientKey;
 use super::log_entry::LogEntry;
-use super::{AccessLog, Cause, LastFailure, app_name};
+use super::{AccessLog, AppCounters, Cause, LastFailure, app_name};
 use crate::ingress::instances::Instance;
 use crate::ingress::routes::Route;
 use crate::proxy::{FailureCause, FailureKind};
 
 /// The status as which a response counts if the app breaks it off.
 const BAD_GATEWAY: u16 = 502;
+const SERVICE_UNAVAILABLE: u16 = 503;
 /// A client that leaves sooner says nothing about the app. Noticing that it has left takes up to 3 seconds of this.
 const MIN_WAIT: Duration = Duration::from_secs(5);
 
@@ -41,6 +42,9 @@ pub(in crate::ingress) struct Recording {
     cause: Option<Cause>,
     /// Whether the app has sent the response, and its body hasn't failed. Such a request is not counted yet.
     is_success: bool,
+    has_waited: bool,
+    /// The counters under which the request is waiting for an instance.
+    waiting: Option<Arc<AppCounters>>,
     line: Option<Box<PendingLine>>,
 }
 
@@ -60,6 +64,8 @@ impl Recording {
             status: None,
             cause: None,
             is_success: false,
+            has_waited: false,
+            waiting: None,
             line: None,
         }
     }
@@ -72,6 +78,22 @@ impl Recording {
         client: IpAddr,
     ) {
         self.line = Some(Box::new(PendingLine { log: log.clone(), entry: LogEntry::new(request, client) }));
+    }
+
+    /// Records that the request waits for an instance, until [`Self::end_wait`].
+    pub(in crate::ingress) fn begin_wait(&mut self) {
+        let Some(route) = &self.route else { return };
+        if !std::mem::replace(&mut self.has_waited, true) {
+            route.counters.add_waited();
+        }
+        route.counters.begin_wait();
+        self.waiting = Some(route.counters.clone());
+    }
+
+    pub(in crate::ingress) fn end_wait(&mut self) {
+        if let Some(counters) = self.waiting.take() {
+            counters.end_wait();
+        }
     }
 
     /// Records the response, and watches its body. A response is a failure if it has a [`Cause`] or a [`FailureCause`]
@@ -152,6 +174,23 @@ impl Recording {
         }
     }
 
+    /// Records that the client has left while it waited for an instance. That counts as the failure that it would have
+    /// got without waiting.
+    #[cold]
+    fn abandon_wait(&mut self) {
+        self.end_wait();
+        self.measure_latency();
+
+        let Some(route) = &self.route else { return };
+        let (status, cause) = if route.instances.is_empty() {
+            (SERVICE_UNAVAILABLE, route.absence())
+        } else {
+            (BAD_GATEWAY, Cause::Unreachable)
+        };
+        self.count(status);
+        self.fail(cause, format!("{}, and the client gave up waiting", cause.description()));
+    }
+
     #[cold]
     fn fail_body(&mut self, error: &(dyn Error + 'static)) {
         if std::mem::take(&mut self.is_success)
@@ -181,7 +220,9 @@ impl Recording {
 
 impl Drop for Recording {
     fn drop(&mut self) {
-        if self.status.is_none() {
+        if self.waiting.is_some() {
+            self.abandon_wait();
+        } else if self.status.is_none() {
             self.abandon();
         }
         if self.is_success

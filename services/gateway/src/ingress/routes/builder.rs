@@ -24,6 +24,7 @@ use super::{RoutingTable, Workload};
 use crate::ingress::instances::Instance;
 use crate::ingress::labels::{self, EntryPoints, Exposure, Exposures, PortChoice, RouteOptions};
 use crate::ingress::outcomes::Outcomes;
+use crate::ingress::waiting::Outage;
 
 /// How long an app without tasks keeps its routes, which answer 503, in case it starts again.
 const ABSENCE: Duration = Duration::from_secs(600);
@@ -55,6 +56,7 @@ struct App {
     last_seen: Instant,
     /// The first build in which it had no tasks.
     absent_since: Option<Instant>,
+    outage: Arc<Outage>,
     workload: Workload,
 }
 
@@ -170,7 +172,7 @@ impl TableBuilder {
         self.number_new_apps();
         self.share_seniority();
         self.holds = self.apps.iter().filter_map(|(id, app)| app.hold(id)).collect();
-        Some(self.table(&tasks, directory))
+        Some(self.table(&tasks, directory, now))
     }
 
     /// A service holds the routes of its latest tasks, until it is stopped or removed.
@@ -249,7 +251,12 @@ impl TableBuilder {
     }
 
     /// Builds the table from the claims of all apps, and records its problems.
-    fn table(&mut self, tasks: &BTreeMap<AppId, Tasks<'_>>, directory: &Directory) -> RoutingTable {
+    fn table(
+        &mut self,
+        tasks: &BTreeMap<AppId, Tasks<'_>>,
+        directory: &Directory,
+        now: Instant,
+    ) -> RoutingTable {
         let former = std::mem::take(&mut self.instances);
         let mut claims = Claims::default();
         let mut instances = InstanceTable { former, present: BTreeMap::new() };
@@ -278,6 +285,7 @@ impl TableBuilder {
             let app_claims = app.claims(tasks, directory, self, &mut instances, &mut problems);
             claims.add(&app.claimant(), app_claims);
             let app_instances = std::mem::take(&mut instances.present);
+            app.outage.observe_instances(app_instances.len(), now);
             upstreams.push((app.workload.clone(), app_instances.values().cloned().collect()));
             self.instances.extend(app_instances);
         }
@@ -425,6 +433,7 @@ impl App {
             versions: Vec::new(),
             last_seen: now,
             absent_since: None,
+            outage: Arc::default(),
             workload: Workload { name: name.to_owned(), path, stack },
         }
     }
@@ -460,6 +469,7 @@ impl App {
             number: self.number,
             seniority: self.seniority,
             stop_command: self.workload.stack.as_ref().and_then(|stack| stop_command(stack, &self.holders)),
+            outage: self.outage.clone(),
         }
     }
 

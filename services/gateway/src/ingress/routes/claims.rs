@@ -13,6 +13,7 @@ use super::{Route, RoutingTable, Workload};
 use crate::ingress::instances::{Instance, Instances};
 use crate::ingress::labels::{HostPattern, PathPattern, RouteOptions};
 use crate::ingress::outcomes::Outcomes;
+use crate::ingress::waiting::Outage;
 
 /// The target of a claim.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -89,6 +90,7 @@ pub(super) struct Claimant {
     pub(super) seniority: u64,
     /// The command that makes it give up the routes that it holds.
     pub(super) stop_command: Option<String>,
+    pub(super) outage: Arc<Outage>,
 }
 
 /// The current winner of a place.
@@ -154,7 +156,7 @@ impl Claims {
     /// Makes the table of all apps that got what they claimed.
     pub(super) fn into_table(self, outcomes: &Outcomes) -> RoutingTable {
         let mut table = RoutingTable { is_known: true, ..RoutingTable::default() };
-        for (place, Owner { claimant: Claimant { app, .. }, claim }) in self.owners {
+        for (place, Owner { claimant: Claimant { app, outage, .. }, claim }) in self.owners {
             let instances = Instances::new(claim.instances);
             let counters = if claim.options.is_tcp { Arc::default() } else { outcomes.counters(&app) };
             let route = Arc::new(Route {
@@ -165,6 +167,7 @@ impl Claims {
                 options: claim.options,
                 instances,
                 counters,
+                outage,
             });
             match place {
                 Place::Path(false, host, path) => table.http.add(host, path, route),

@@ -16,7 +16,8 @@ use serving::problems::{Problem, ProblemKind, Subject};
 
 use super::instances::{Instance, Instances};
 use super::labels::{HostPattern, PathPattern, RouteAddress, RouteOptions};
-use super::outcomes::AppCounters;
+use super::outcomes::{AppCounters, Cause};
+use super::waiting::Outage;
 
 pub(super) use builder::TableBuilder;
 pub(super) use holds::{Hold, Wanted};
@@ -65,6 +66,15 @@ pub(super) struct Route {
     pub(super) options: Arc<RouteOptions>,
     pub(super) instances: Instances,
     pub(super) counters: Arc<AppCounters>,
+    /// Shared by all routes of the app, in all tables.
+    pub(super) outage: Arc<Outage>,
+}
+
+impl Route {
+    /// Why it has no instance.
+    pub(super) fn absence(&self) -> Cause {
+        if self.has_tasks { Cause::NoHealthyInstance } else { Cause::NoRunningInstance }
+    }
 }
 
 /// The routes of a host, in the order in which they are tried.
