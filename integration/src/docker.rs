@@ -98,12 +98,17 @@ impl Docker {
         writeln!(input, "{command} &").or_fail(command);
     }
 
+    /// The URL of the daemon's API.
+    pub fn endpoint(&self) -> String {
+        format!("unix://{}/socket", self.env.dir().display())
+    }
+
     /// The words of a command that runs Docker Compose with this daemon.
     pub fn compose_words(&self) -> [String; 4] {
         let directory = self.env.dir().display();
         [
             "env".to_owned(),
-            format!("DOCKER_HOST=unix://{directory}/socket"),
+            format!("DOCKER_HOST={}", self.endpoint()),
             format!("DOCKER_CONFIG={directory}/client"),
             programs().join("docker-compose").display().to_string(),
         ]

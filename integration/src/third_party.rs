@@ -40,7 +40,7 @@ pub fn traefik_command(dir: &Path, mut settings: Value, routes: &Value) -> Comma
     let routes_file = dir.join("traefik-routes.yml");
     fs::write(&routes_file, routes.to_string()).or_fail(routes_file.display());
     settings["global"] = json!({"checkNewVersion": false, "sendAnonymousUsage": false});
-    settings["providers"] = json!({"file": {"filename": routes_file, "watch": false}});
+    settings["providers"]["file"] = json!({"filename": routes_file, "watch": false});
     let settings_file = dir.join("traefik.yml");
     fs::write(&settings_file, settings.to_string()).or_fail(settings_file.display());
     let mut command = pdeathsig_command(installed_proxy("traefik"));

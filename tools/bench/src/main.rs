@@ -12,6 +12,7 @@ mod cluster;
 mod console;
 mod container;
 mod density;
+mod failed_requests;
 mod failover;
 mod figures;
 mod gateway;

@@ -1,4 +1,5 @@
-//! Benchmarks of Compose projects: `up`, an edit and `down` beside Docker Compose, and the planning of a large project.
+//! Benchmarks of Compose projects: `up`, an edit, `down` and the requests that an update fails beside Docker Compose, and
+//! the planning of a large project.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -12,6 +13,7 @@ use integration::docker::{self, Docker};
 use integration::network::Network;
 
 use crate::cluster::{Process, Registry, busybox_layout, run_command, tepui_binary, timed, wait_until};
+use crate::failed_requests;
 use crate::figures::{Figures, Limits, millis, percentile};
 use crate::worker::is_rerun;
 
@@ -67,7 +69,8 @@ fn compare(figures: &mut Figures) -> Result<()> {
     let dir = &host.path("");
     let registry = Registry::start(dir)?;
     let project = dir.join("tiers");
-    write_tiers(&project, &registry.push(&busybox_layout(dir)?, "busybox")?)?;
+    let image = registry.push(&busybox_layout(dir)?, "busybox")?;
+    write_tiers(&project, &image)?;
     let docker = Docker::start(&host.network, &[]);
 
     let binary = tepui_binary()?;
@@ -105,7 +108,8 @@ fn compare(figures: &mut Figures) -> Result<()> {
             figures.at_most(&format!("{what} / Docker Compose"), ours.div_duration_f64(theirs), limits);
         }
     }
-    Ok(())
+
+    failed_requests::compare(figures, dir, &image, &|| tepui("compose"), host.network.socket(80), &docker)
 }
 
 fn write_tiers(dir: &Path, image: &str) -> Result<()> {
