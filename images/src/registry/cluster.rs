@@ -55,6 +55,7 @@ pub(super) fn hosts(
         let path = if is_plain { format!("http://{address}/") } else { format!("https://{address}/hosts/") };
         let base = Url::parse(&path).map_err(|_| RegistryError::Url { registry: registry(), path })?;
         Ok(RegistryHost {
+            is_redirected: false,
             registry: registry(),
             base,
             allows_http: is_plain,

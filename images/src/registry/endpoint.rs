@@ -15,6 +15,7 @@ use super::error_message::{error_message, is_generic_denial};
 use super::host::RegistryHost;
 use super::http::{Http, HttpRequest, is_temporary, retry_after};
 use super::manifest_cache::ManifestCache;
+use super::redirected;
 use super::retries::Retries;
 use super::token::{AuthRequest, TokenCache};
 use crate::digest::{Algorithm, Digest};
@@ -122,10 +123,10 @@ impl Endpoint {
         let mut request =
             HttpRequest { method, url, what, accept, authorization, from, form: None, has_digest, waiting };
 
-        let mut response = self.http.send(&self.peer, &request, retries).await?;
+        let mut response = self.send(&request, retries).await?;
         if self.requires_tls(&response).await {
             request.url = self.url(&path).await?;
-            response = self.http.send(&self.peer, &request, retries).await?;
+            response = self.send(&request, retries).await?;
         }
 
         if self.peer.allows_http && response.status() != StatusCode::BAD_REQUEST {
@@ -133,6 +134,15 @@ impl Endpoint {
             self.http.clients.remember(&self.peer, scheme);
         }
         Ok((request, response))
+    }
+
+    /// Sends a request, and answers the challenge of a registry to which it is redirected.
+    async fn send(&self, request: &HttpRequest, retries: &mut Retries) -> Result<Response, RegistryError> {
+        let response = self.http.send(&self.peer, request, retries).await?;
+        if response.status() != StatusCode::UNAUTHORIZED {
+            return Ok(response);
+        }
+        Box::pin(redirected::authenticate(self, request, response, retries)).await
     }
 
     async fn url(&self, path: &str) -> Result<Url, RegistryError> {
@@ -160,7 +170,7 @@ impl Endpoint {
         let origin = request.url.origin();
         let is_own_response = |response: &Response| response.url().origin() == origin;
         let status = first_response.status();
-        // A challenge counts only if it comes from the registry itself, not from a redirect target.
+        // Only the registry's own challenge is answered with credentials, not that of a redirect target.
         if !matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
             || !is_own_response(&first_response)
         {
@@ -171,7 +181,7 @@ impl Endpoint {
         let refused_header = request.authorization.take();
         // Repeat the request anonymously: it either succeeds or returns a fresh challenge.
         if refused_header.is_some() && (challenge.is_none() || status == StatusCode::FORBIDDEN) {
-            let repeated = self.http.send(&self.peer, &request, retries).await?;
+            let repeated = self.send(&request, retries).await?;
             if repeated.status().is_success() {
                 return Ok(repeated);
             }
@@ -202,7 +212,7 @@ impl Endpoint {
             return Err(self.unauthorized(status, &reason, refused_header.as_deref()));
         }
 
-        let response = self.http.send(&self.peer, &request, retries).await?;
+        let response = self.send(&request, retries).await?;
         if response.status() == StatusCode::UNAUTHORIZED && is_own_response(&response) {
             return Err(self.denial(response, request.authorization.as_deref()).await);
         }
@@ -217,6 +227,9 @@ impl Endpoint {
     /// The error for a response that denies access. `sent_header` is the `Authorization` header that was refused, if known.
     async fn denial(&self, response: Response, sent_header: Option<&str>) -> RegistryError {
         let status = response.status();
+        if let Some(hint) = redirected::hint(&self.peer, &response) {
+            return self.access_error(status, hint);
+        }
         self.unauthorized(status, &self.reason(response).await, sent_header)
     }
 
@@ -234,6 +247,10 @@ impl Endpoint {
             Some(reason) if status == StatusCode::FORBIDDEN => reason.to_owned(),
             Some(reason) => format!("{advice} ({reason})"),
         };
+        self.access_error(status, hint)
+    }
+
+    fn access_error(&self, status: StatusCode, hint: String) -> RegistryError {
         RegistryError::Unauthorized {
             registry: self.peer.registry.clone(),
             repository: self.reference.repository.clone(),

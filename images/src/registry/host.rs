@@ -31,6 +31,8 @@ pub(crate) struct RegistryHost {
     pub(super) listed: bool,
     /// For a server of the cluster: the client with this host's certificate.
     pub(super) cluster_client: Option<reqwest::Client>,
+    /// Whether the requests are for a registry on another host, to which this one has redirected.
+    pub(super) is_redirected: bool,
 }
 
 impl RegistryHost {
@@ -73,11 +75,18 @@ impl RegistryHost {
             loopback,
             listed,
             cluster_client: None,
+            is_redirected: false,
         })
     }
 
+    /// The rules for requests on behalf of a redirect's target. Another host can't send them back to this one for a
+    /// token, since they lack its client certificate.
+    pub(super) fn redirected_to(&self, target: &Url) -> RegistryHost {
+        RegistryHost { is_redirected: !self.is_own_host(target), ..self.clone() }
+    }
+
     pub(super) fn is_own_host(&self, url: &Url) -> bool {
-        url.host_str() == self.base.host_str()
+        !self.is_redirected && url.host_str() == self.base.host_str()
     }
 
     /// Checks a URL before connecting; names are checked again when they resolve. Content with a known digest may come
@@ -154,5 +163,15 @@ mod tests {
             assert!(!check(&remote, bad, true), "{bad} was taken");
         }
         assert!(!check(&plain, "http://169.254.169.254/latest/meta-data", true));
+    }
+
+    #[test]
+    fn requests_for_a_redirect_target_get_no_trust_of_the_registry() {
+        let vendor = RegistryHost::new("r.example", &TrustedHosts::default()).unwrap();
+        let url = |text| Url::parse(text).unwrap();
+        let realm = url("https://r.example/token");
+
+        assert!(!vendor.redirected_to(&url("https://other.example/v2/")).is_own_host(&realm));
+        assert!(vendor.redirected_to(&url("https://r.example:5000/v2/")).is_own_host(&realm));
     }
 }

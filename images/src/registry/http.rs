@@ -54,6 +54,7 @@ impl RateWindow {
 }
 
 /// A request to a registry or its token service.
+#[derive(Clone)]
 pub(super) struct HttpRequest {
     pub(super) method: Method,
     pub(super) url: Url,

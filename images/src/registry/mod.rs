@@ -20,6 +20,7 @@ mod host;
 mod http;
 mod manifest_cache;
 mod mirrors;
+mod redirected;
 mod repository;
 mod retries;
 mod signatures;

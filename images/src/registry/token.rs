@@ -164,10 +164,7 @@ impl TokenCache {
     ) -> Result<Option<String>, RegistryError> {
         let slot = self.slot(request.of);
         let mut cached = slot.lock().await;
-        let is_refused = |header: &str| Some(header) == request.refused;
-        if let Some(token) =
-            cached.as_ref().filter(|token| !is_refused(&token.header) && token.until > Instant::now())
-        {
+        if let Some(token) = cached.as_ref().filter(|token| request.can_use(token)) {
             return Ok(Some(token.header.clone()));
         }
 
@@ -183,7 +180,29 @@ impl TokenCache {
         let fresh = fresh.map(|token| CachedToken { credential, ..token });
         cached.clone_from(&fresh);
         // Credentials that were refused already are not tried again.
-        Ok(fresh.map(|token| token.header).filter(|header| !is_refused(header)))
+        Ok(fresh.map(|token| token.header).filter(|header| Some(header.as_str()) != request.refused))
+    }
+
+    /// Gets a token for pulls without any credentials, for the registry to which `request.peer` has redirected. Returns
+    /// `None` if that registry has no tokens.
+    pub(super) async fn authorize_anonymously(
+        &self,
+        request: AuthRequest<'_>,
+        retries: &mut Retries,
+    ) -> Result<Option<String>, RegistryError> {
+        let Challenge::Bearer { realm, service } = request.challenge else { return Ok(None) };
+        // No image has such a name, so the entry never holds a token that was issued for credentials.
+        let registry = format!("{} via {}", request.of.registry, request.peer.registry);
+        let slot = self.slot(&RegistryRef { registry, ..request.of.clone() });
+        let mut cached = slot.lock().await;
+        if let Some(token) = cached.as_ref().filter(|token| request.can_use(token)) {
+            return Ok(Some(token.header.clone()));
+        }
+
+        let (url, _) = request.token_service(realm)?;
+        let token_request = request.token_request(url, service.as_deref(), None, Access::Pull);
+        let token = request.fetch_token(&token_request, "without credentials", retries).await?;
+        Ok(Some(cached.insert(token).header.clone()))
     }
 
     /// Advice for a user whose access was refused. `sent_header` is the `Authorization` header of that request.
@@ -256,6 +275,22 @@ pub(super) fn parse_token(body: &[u8]) -> Result<(String, u64), &'static str> {
 }
 
 impl AuthRequest<'_> {
+    fn can_use(&self, token: &CachedToken) -> bool {
+        Some(token.header.as_str()) != self.refused && token.until > Instant::now()
+    }
+
+    /// See [`auth::token_service`].
+    fn token_service(&self, realm: &str) -> Result<(Url, bool), RegistryError> {
+        auth::token_service(self.peer, realm).map_err(|why| match Url::parse(realm) {
+            Ok(url) => refused(self.peer, &url, why),
+            Err(_) => RegistryError::Refused {
+                registry: self.peer.registry.clone(),
+                to: "a token service".into(),
+                why,
+            },
+        })
+    }
+
     /// Requests a token with the cache's access to this one repository, whatever scope the registry suggests.
     async fn token(
         &self,
@@ -265,14 +300,7 @@ impl AuthRequest<'_> {
         mut credential: Option<Credential>,
         retries: &mut Retries,
     ) -> Result<CachedToken, RegistryError> {
-        let (url, is_trusted) =
-            auth::token_service(self.peer, realm).map_err(|why| match Url::parse(realm) {
-                Ok(url) => refused(self.peer, &url, why),
-                Err(_) => {
-                    let (registry, to) = (self.peer.registry.clone(), "a token service".into());
-                    RegistryError::Refused { registry, to, why }
-                }
-            })?;
+        let (url, is_trusted) = self.token_service(realm)?;
 
         let (registry, host) = (self.peer.registry.clone(), url.host_str().unwrap_or_default().to_owned());
         let is_trusted = is_trusted
@@ -291,8 +319,18 @@ impl AuthRequest<'_> {
         };
 
         let request = self.token_request(url, service, credential, cache.access);
+        self.fetch_token(&request, &credentials_note, retries).await
+    }
+
+    /// Sends a request for a token, with retries.
+    async fn fetch_token(
+        &self,
+        request: &HttpRequest,
+        credentials_note: &str,
+        retries: &mut Retries,
+    ) -> Result<CachedToken, RegistryError> {
         loop {
-            match self.token_once(&request, &credentials_note, retries).await {
+            match self.token_once(request, credentials_note, retries).await {
                 Err(error) if retries.wait_for_retry(&error, self.waiting).await => {}
                 outcome => return outcome,
             }

@@ -13,7 +13,7 @@
 //! | I7 content with another digest | `hostile::blobs_that_mismatch_the_manifest_are_rejected`, `hostile::digest_and_size_mismatches_in_image_metadata_are_rejected`, `resume::cached_blobs_are_verified_before_use`, `mirrors::failing_or_corrupt_mirrors_are_skipped` |
 //! | I8 documents of two types | `type_confusion` |
 //! | I9 indexes and manifests without end | `hostile::unbounded_indexes_and_manifests_are_rejected`, `snapshots::images_above_the_layer_limit_are_rejected` |
-//! | I10 logins that leak | `login::credentials_are_not_sent_to_other_hosts`, `mirrors::each_server_gets_only_its_own_credentials`, `secrets::credential_helpers_run_only_from_the_operators_config`, `hostile::foreign_layer_urls_are_never_fetched` |
+//! | I10 logins that leak | `login::credentials_are_not_sent_to_other_hosts`, `redirects`, `mirrors::each_server_gets_only_its_own_credentials`, `secrets::credential_helpers_run_only_from_the_operators_config`, `hostile::foreign_layer_urls_are_never_fetched` |
 //! | I11 a cached image for the wrong task | `app_grants`, `secrets::cached_private_image_requires_authorization`, `basics::second_pull_is_offline_unless_forced` |
 //! | I12 stalls and resumed pulls | `slow`, `resume`, `hiccup` |
 //! | I13 unsigned images | `signatures`, `shared_signatures` |
@@ -46,6 +46,7 @@ mod mirrors;
 mod peers;
 mod push;
 mod race;
+mod redirects;
 mod resume;
 mod secrets;
 mod shared_signatures;
