@@ -21,6 +21,7 @@ use crate::error::{Context as _, Error};
 use crate::firewall::{self, Decision, NeededPorts, Obstacle};
 use crate::kernel::links::{self, DEVICES};
 use crate::kernel::netlink::Netlink;
+use crate::kernel::routes;
 use crate::manager::{NetworkManager, Networks};
 use crate::ports::Protocol;
 use crate::tunnel;
@@ -65,6 +66,8 @@ impl NetworkCheck {
         }
 
         let mut problems = self.inspect_input();
+        problems.extend(missing_default_route());
+
         let mut has_dns = false;
         let silent_before = std::mem::take(&mut self.silent_servers);
         for server in networks.config.settings.dns.get() {
@@ -221,6 +224,15 @@ fn blocked_output(peer: Ipv4Addr, port: u16) -> Option<Problem> {
         "run `ufw allow out {port}/udp` or `nft insert rule inet filter output udp dport {port} accept`"
     );
     Some(critical(ProblemKind::FirewallBlocksOverlay, cause, &remedy))
+}
+
+/// The advice for a host whose services have no way out, even if the host itself has one by IPv6.
+fn missing_default_route() -> Option<Problem> {
+    let routes = Netlink::route().and_then(|socket| routes::all(&socket)).ok()?;
+    let cause = "it has no IPv4 default route, so its services can't reach the outside";
+    let remedy = "if they need to, add that route, or give them a proxy with an IPv4 address";
+    (!routes::has_default(&routes))
+        .then(|| Problem::advice(ProblemKind::NoIpv4Route, Subject::this_host(), cause, remedy))
 }
 
 /// The problem of a server of the cluster that runs, but whose DNS port is filtered.

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use wire::link;
 
 use crate::attach::ExecutorSocket;
-use crate::bridge::Bridge;
+use crate::bridge::{Bridge, forwarding};
 use crate::cni::CniNetworks;
 use crate::config::Config;
 use crate::connections::Connections;
@@ -306,6 +306,7 @@ impl NetworkManager {
             let problem = networks.services.separation_problem();
             report.separates_networks = problem.is_none();
             problem.unwrap_or_default().clone_into(&mut report.separation_problem);
+            report.has_ipv6 = !forwarding::ipv6_devices().is_empty();
             Ok::<Option<PortReport>, Error>(Some(report))
         });
         checked.await?

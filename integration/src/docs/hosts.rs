@@ -33,6 +33,8 @@ const SHELL: &str = r#"layout=$3
 if [ -n "$layout" ]; then
     ip link set lo up
     for n in 1 2 3 4; do ip address add "10.0.0.$n/24" dev lo; done
+    # A typical host has a default route. No rule selects this table, so packets still have no way out.
+    ip route add default dev lo table 100
     docker-registry serve "$dir/hub.yml" >"$dir/hub.log" 2>&1 &
     until : <>/dev/tcp/127.0.0.1/5999; do sleep 0.05; done 2>/dev/null
     skopeo copy --quiet --dest-tls-verify=false "oci:$layout:latest" "docker://127.0.0.1:5999/busybox"

@@ -142,6 +142,8 @@ pub struct PortReport {
     pub mounts_subpaths: bool,
     /// Whether the agent creates `/.dockerenv` for the tasks that ask for it.
     pub creates_dockerenv: bool,
+    /// Whether clients can reach the host by IPv6, on which published ports are closed.
+    pub has_ipv6: bool,
 }
 
 #[cfg(test)]

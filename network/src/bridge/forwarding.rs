@@ -135,8 +135,7 @@ pub(crate) fn names() -> io::Result<Vec<String>> {
 /// IPv6, and forwarding is enabled already or can be enabled for single interfaces (Linux 6.17). It is never enabled
 /// for all interfaces here: the host would then ignore router advertisements, and might lose its own route.
 fn ipv6() -> (Vec<String>, bool) {
-    let devices =
-        devices_with_ipv6(&fs::read_to_string("/proc/thread-self/net/if_inet6").unwrap_or_default());
+    let devices = ipv6_devices();
     if read(&format!("{IPV6}/all/forwarding")).is_ok_and(|on| on != "0") {
         return (Vec::new(), !devices.is_empty());
     }
@@ -164,6 +163,11 @@ fn change(path: &str, from: &str, to: &str) -> io::Result<()> {
 /// Prefixes an error with the path.
 fn named(path: &str, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{path}: {error}"))
+}
+
+/// The host's interfaces by which others can reach it over IPv6.
+pub(crate) fn ipv6_devices() -> Vec<String> {
+    devices_with_ipv6(&fs::read_to_string("/proc/thread-self/net/if_inet6").unwrap_or_default())
 }
 
 /// External interfaces with an address that is valid beyond their link. Lines of `if_inet6` hold address, index, prefix

@@ -31,6 +31,8 @@ pub(crate) struct Route {
     to: Subnet,
     table: u8,
     protocol: u8,
+    /// Such as [`UNICAST`] or [`UNREACHABLE`].
+    kind: u8,
     gateway: Option<Ipv4Addr>,
     /// The outgoing interface.
     device: Option<u32>,
@@ -57,7 +59,7 @@ impl Route {
 
 /// All IPv4 routes except those through the interfaces of containers.
 pub(crate) fn all(socket: &Netlink) -> Result<Vec<Route>, Errno> {
-    // A 12-byte `rtmsg` has the prefix length at byte 1, the table at 4 and the protocol at 5.
+    // A 12-byte `rtmsg` has the prefix length at byte 1, the table at 4, the protocol at 5 and the type at 7.
     // Attributes: 1 is `RTA_DST`, 4 `RTA_OIF`, 5 `RTA_GATEWAY`, 6 `RTA_PRIORITY`.
     let header = [IPV4, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
     let mut routes = socket.dump(
@@ -71,6 +73,7 @@ pub(crate) fn all(socket: &Netlink) -> Result<Vec<Route>, Errno> {
                 to: Subnet::around(address(1).unwrap_or(Ipv4Addr::UNSPECIFIED), message[1]),
                 table: message[4],
                 protocol: message[5],
+                kind: message[7],
                 gateway: address(5),
                 device: find(attributes, 4).and_then(native),
                 priority: find(attributes, 6).and_then(native).unwrap_or(0),
@@ -94,15 +97,36 @@ pub(crate) fn is_used(range: Subnet, part: Subnet, routes: &[Route]) -> bool {
     })
 }
 
-/// The MTU of the external interface in bytes, if there is one.
+/// The MTU of the external interface in bytes, if there is one. A VPN may take over the default route in a table of its
+/// own, so the smallest MTU of all tables applies.
 pub(crate) fn outside_mtu(socket: &Netlink, routes: &[Route]) -> Option<u32> {
-    links::mtu(socket, outside_device(routes)?)
+    let tables: BTreeSet<u8> = routes.iter().map(|route| route.table).collect();
+    let devices = tables.into_iter().filter_map(|table| {
+        outgoing_defaults(routes)
+            .filter(|route| route.table == table)
+            .min_by_key(|route| route.priority)?
+            .device
+    });
+    devices.filter_map(|device| links::mtu(socket, device)).min()
 }
 
-/// The interface of the default route.
+/// The interface of the default route, preferably of that in the main table.
 pub(crate) fn outside_device(routes: &[Route]) -> Option<u32> {
-    let defaults = routes.iter().filter(|route| route.to.prefix() == 0 && route.device.is_some());
-    defaults.min_by_key(|route| route.priority)?.device
+    outgoing_defaults(routes).min_by_key(|route| (route.table != MAIN, route.priority))?.device
+}
+
+/// The default routes by which packets leave the host, unlike the `local default` route of a transparent proxy.
+fn outgoing_defaults(routes: &[Route]) -> impl Iterator<Item = &Route> {
+    routes.iter().filter(|route| {
+        route.kind == UNICAST
+            && route.to.prefix() == 0
+            && route.device.is_some_and(|device| device != LOOPBACK)
+    })
+}
+
+/// Whether any table has a default route. OpenVPN divides its own into two halves.
+pub(crate) fn has_default(routes: &[Route]) -> bool {
+    routes.iter().any(|route| route.kind == UNICAST && route.to.prefix() <= 1)
 }
 
 /// Adds a route to one address on the interface, or the default route through a gateway.
@@ -201,4 +225,64 @@ fn change(socket: &Netlink, kind: u16, flags: u16, range: Subnet, ipv6: bool) ->
     // An `rtmsg` with scope 0 (universe). Attribute 1 is `RTA_DST`.
     let header = [family, length, 0, 0, MAIN, PROTOCOL, 0, UNREACHABLE, 0, 0, 0, 0];
     socket.request_one(kind, flags, &header, |route| _ = route.address(1, to)).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::net::netdevice::index_to_name;
+
+    use super::*;
+    use crate::testing::{on_another_host, shell};
+
+    const DEVICES: &str = "for device in lan:1500 vpn:1420 san:9000; do
+        name=${device%:*}
+        ip link add name $name mtu ${device#*:} type veth peer name $name-peer
+        ip link set dev $name up
+        ip link set dev $name-peer up
+    done";
+
+    #[test]
+    #[ignore = "needs root"]
+    fn external_interface_is_found_among_the_routes_of_other_tables() {
+        for (route, mtu) in [
+            ("local default dev lo table 100", 1500),
+            ("default dev lo table 100", 1500),
+            ("blackhole default table 100", 1500),
+            ("default dev san table 100", 1500),
+            ("default dev vpn table 51820", 1420),
+            ("default dev vpn metric 200", 1500),
+        ] {
+            on_another_host(|| {
+                shell(&format!("{DEVICES}; ip route add default dev lan metric 100; ip route add {route}"));
+                let socket = Netlink::route().unwrap();
+                let routes = all(&socket).unwrap();
+
+                assert_eq!(
+                    index_to_name(&socket, outside_device(&routes).unwrap()).unwrap(),
+                    "lan",
+                    "{route}"
+                );
+                assert_eq!(outside_mtu(&socket, &routes), Some(mtu), "{route}");
+            });
+        }
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn only_a_route_that_forwards_packets_counts_as_a_default_route() {
+        for (route, expected) in [
+            ("10.0.0.0/8 dev lan", false),
+            ("local default dev lo table 100", false),
+            ("unreachable default", false),
+            ("default dev lan", true),
+            ("default nexthop dev lan nexthop dev san", true),
+            ("default dev vpn table 51820", true),
+            ("128.0.0.0/1 dev vpn", true),
+        ] {
+            on_another_host(|| {
+                shell(&format!("{DEVICES}; ip route add {route}"));
+                assert_eq!(has_default(&all(&Netlink::route().unwrap()).unwrap()), expected, "{route}");
+            });
+        }
+    }
 }

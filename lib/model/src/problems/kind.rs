@@ -107,6 +107,7 @@ kinds! {
     MesosMasterInElection = "mesos_master_in_election",
     NoAgent = "no_agent",
     NoIpv4 = "no_ipv4",
+    NoIpv4Route = "no_ipv4_route",
     NoLeader = "no_leader",
     NoReadyAgent = "no_ready_agent",
     NoResolvers = "no_resolvers",

@@ -176,7 +176,7 @@ fn report_host_check(flags: &agent::Flags, since: SystemTime) -> anyhow::Result<
     if problems.is_none() {
         print::note("the host check has not finished; `tepui status` will show its result");
     }
-    for problem in problems.unwrap_or_default() {
+    for problem in problems.into_iter().flatten().filter(|problem| !problem.is_advice()) {
         print::note(format_args!("the host check found a problem: {}", problem.details()));
     }
     Ok(())
