@@ -50,10 +50,25 @@ impl NameResolution {
         lines.into_iter().map(|line| line + "\n").collect()
     }
 
-    /// Applies the changes to the content of a `hosts` file.
+    /// Applies the changes to the content of a `hosts` file. No entry is repeated, since glibc returns an address for each
+    /// line that has the name.
     pub(crate) fn hosts(&self, original: &str) -> String {
-        let added = self.hosts.iter().map(|HostEntry { address, name }| format!("{address}\t{name}"));
-        original.lines().map(str::to_owned).chain(added).map(|line| line + "\n").collect()
+        let mut lines: Vec<String> = original.lines().map(str::to_owned).collect();
+        for entry in &self.hosts {
+            if !lines.iter().any(|line| entry.is_in(line)) {
+                lines.push(format!("{}\t{}", entry.address, entry.name));
+            }
+        }
+        lines.into_iter().map(|line| line + "\n").collect()
+    }
+}
+
+impl HostEntry {
+    /// Whether a line of a `hosts` file gives the name this address.
+    fn is_in(&self, line: &str) -> bool {
+        let mut words = line.split('#').next().unwrap_or_default().split_whitespace();
+        words.next().and_then(|address| address.parse().ok()) == Some(self.address)
+            && words.any(|name| name.eq_ignore_ascii_case(&self.name))
     }
 }
 
@@ -70,5 +85,17 @@ mod tests {
         assert_eq!(with_search("b").resolv_conf(original), "nameserver 10.0.0.1\noptions edns0\nsearch b\n");
         let resolution = NameResolution { servers: vec![[10, 0, 0, 2].into()], ..with_search(".") };
         assert_eq!(resolution.resolv_conf(original), "options edns0\nnameserver 10.0.0.2\n");
+    }
+
+    #[test]
+    fn no_name_gets_an_address_twice() {
+        let original = "10.0.0.2\tnode1.example node1 # broker\n";
+        let entry =
+            |(host, name): (u8, &str)| HostEntry { address: [10, 0, 0, host].into(), name: name.to_owned() };
+        let hosts =
+            [(2, "Node1"), (2, "node1.example"), (2, "broker"), (2, "broker"), (3, "node1")].map(entry);
+        let resolution = NameResolution { hosts: hosts.into(), ..NameResolution::default() };
+
+        assert_eq!(resolution.hosts(original), format!("{original}10.0.0.2\tbroker\n10.0.0.3\tnode1\n"));
     }
 }
