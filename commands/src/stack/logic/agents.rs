@@ -24,6 +24,8 @@ pub(crate) struct AgentState {
     pub mounts_subpaths: Option<bool>,
     /// See [`PortReport::creates_dockerenv`]; `None` if it is unreachable.
     pub creates_dockerenv: Option<bool>,
+    /// See [`PortReport::has_ipv6`].
+    pub has_ipv6: bool,
 }
 
 impl AgentState {
@@ -36,6 +38,7 @@ impl AgentState {
         self.keeps_files = Some(report.keeps_files);
         self.mounts_subpaths = Some(report.mounts_subpaths);
         self.creates_dockerenv = Some(report.creates_dockerenv);
+        self.has_ipv6 = report.has_ipv6;
         self.separation_problem = if report.separates_networks {
             None
         } else if report.separation_problem.is_empty() {

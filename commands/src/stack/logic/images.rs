@@ -17,6 +17,7 @@ use super::build::is_pending;
 use super::earlier_rules;
 use super::facts::{Facts, Question, Step};
 use super::kept_images::{self, Running};
+use super::local_image;
 use super::options::Options;
 use super::snapshot::Key;
 use crate::stack::Findings;
@@ -168,6 +169,14 @@ impl Service {
         }
     }
 
+    /// Advice on getting the image from elsewhere than its registry. Empty, or a sentence after a period.
+    fn other_source(&self) -> String {
+        if self.is_buildable {
+            return ". To build the image instead, give --build".to_owned();
+        }
+        local_image::advice(&self.wanted, &self.choice).unwrap_or_default()
+    }
+
     /// The chosen image. While a new one is unknown, this is the deployed one without its digest and platform, so that the
     /// service keeps its volumes and its check.
     fn info(&self) -> Option<ImageInfo> {
@@ -298,9 +307,7 @@ impl Images {
             let is_unanswered = service.is_skipped || agents.is_empty();
             let is_needed = service.is_pulled || (service.key.kind == Kind::App && choice.image.is_none());
             if let Some(why) = service.obstacle(options) {
-                let advice =
-                    if service.is_buildable { ". To build the image instead, give --build" } else { "" };
-                findings.errors.push(location.problem(format!("{why}{advice}")));
+                findings.errors.push(location.problem(format!("{why}{}", service.other_source())));
             } else if let Some(warning) = &choice.warning {
                 findings.notes.push(location.problem(warning));
             } else if is_unanswered && is_needed && service.needs_registry() {

@@ -42,6 +42,9 @@ pub(crate) fn complete(
         .iter()
         .filter_map(|object| object.definition.network()?.subnet.as_str().parse::<Subnet>().ok());
     taken.extend(explicit_subnets);
+    if is_compose {
+        note_declared_subnets(stack, snapshot, findings);
+    }
 
     for network in stack.objects.iter_mut().filter(|object| object.kind == Kind::Network) {
         // The translation derives the range from the static addresses, which may change while the network exists.
@@ -89,6 +92,25 @@ pub(crate) fn complete(
             .and_then(|parsed| NewNetwork::parse(&parsed).map_err(|error| error.to_string()));
         findings.errors.extend(checked.err().as_deref().map(problem));
     }
+}
+
+/// A project that declares a subnet often expects Docker's bridge, on which the host has the gateway's address.
+fn note_declared_subnets(stack: &Stack, snapshot: &Snapshot, findings: &mut Findings) {
+    let mut location = None;
+    let mut subnets = Vec::new();
+    for object in stack.objects.iter().filter(|object| snapshot.find(object).is_none()) {
+        if let Some(network) = object.definition.network().filter(|network| network.subnet.is_set()) {
+            location.get_or_insert(&object.location);
+            subnets.push(network.subnet.as_str());
+        }
+    }
+
+    let Some(location) = location else { return };
+    findings.notes.push(location.problem(format!(
+        "the host can't reach containers at their addresses in {}, and isn't their gateway; to reach a container, \
+         publish its port on 127.0.0.1, and to reach the host, use host-gateway in extra_hosts",
+        subnets.join(", ")
+    )));
 }
 
 /// Describes the first given setting that the existing network doesn't have.
@@ -153,5 +175,22 @@ mod tests {
         let [changed, bad] = &findings.errors[..] else { panic!("{findings:?}") };
         assert!(changed.message.starts_with("network changed: its subnet is 10.1.0.0/24"), "{changed}");
         assert!(bad.message.contains("from /8 to /29"), "{bad}");
+    }
+
+    #[test]
+    fn declared_subnets_of_new_networks_get_one_note() {
+        let declared =
+            json!([{"name": "a", "subnet": "10.1.0.0/24"}, {"name": "b", "subnet": "10.2.0.0/24"}]);
+        let complete = |files: &serde_json::Value, deployed| {
+            let mut findings = Findings::default();
+            complete(&mut stack(files.clone()), &snapshot(deployed), Subnets::default(), true, &mut findings);
+            assert!(findings.warnings.is_empty(), "{findings:?}");
+            findings.notes
+        };
+
+        let notes = complete(&declared, json!([]));
+        assert!(notes.len() == 1 && notes[0].message.contains("in 10.1.0.0/24, 10.2.0.0/24,"), "{notes:?}");
+        assert!(complete(&declared, declared.clone()).is_empty());
+        assert!(complete(&json!([{"kind": "network", "name": "a"}]), json!([])).is_empty());
     }
 }

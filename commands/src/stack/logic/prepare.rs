@@ -24,9 +24,9 @@ use super::snapshot::{Key, Snapshot};
 use super::source::Source;
 use super::{
     addresses, capacity, dockerenv, earlier_rules, firewall, in_place, mount_diff, mount_points, namesakes,
-    networks, outdated_secrets, placement, ports, privileges, pull_secret, renames, replica_volumes,
-    requirements, restarts, routes, schedules, secrets, separate_jobs, separation, subnet, succession,
-    unrecognized, volume_owners,
+    networks, outdated_secrets, placement, port_limits, ports, privileges, pull_secret, renames,
+    replica_volumes, requirements, restarts, routes, schedules, secrets, separate_jobs, separation, subnet,
+    succession, unrecognized, volume_owners,
 };
 use crate::stack::Findings;
 
@@ -59,6 +59,7 @@ pub(crate) fn plan(facts: &Facts, source: &Source, options: &Options) -> Step<(P
     plan.remarks.extend(in_place::describe_copies(facts, &plan, &options));
     volume_owners::spare_foreign(facts, &mut plan.removal, &plan.stack)?;
     note_unlimited(&plan, &options, &mut findings);
+    port_limits::note(&plan, snapshot, agents, &mut findings);
     succession::note_volumes(facts, &plan.stack, &mut findings)?;
     namesakes::note(source, &plan.stack, records, &mut findings);
     plan::check_deployments(&plan, snapshot, &mut findings);

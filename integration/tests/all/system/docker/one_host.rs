@@ -28,6 +28,8 @@ const HOSTS: &str = "services:
   db:
     image: IMAGE
     command: httpd -f -h /etc
+    hostname: node1
+    ports: ['9000:80']
     volumes: ['DATA:/data']
     networks: {fixed: {ipv4_address: 172.28.0.254}, default: {}}
   hub: {image: IMAGE, command: httpd -f -p 8123, network_mode: host}
@@ -140,10 +142,15 @@ fn services_keep_their_addresses_and_find_their_host_again() {
     let cluster = Comparison::with_project(&HOSTS.replace("DATA", "/var/lib/shop"));
     let run = |line: &str| cluster.in_project(line);
     cluster.hosts[1].run("mkdir /var/lib/shop && echo rows >/var/lib/shop/table");
-    run("tepui compose up -d");
+    cluster.hosts[1].run("ip address add 2001:db8::2/64 dev eth0 nodad");
+    let notes = ["can't reach containers at their addresses in 172.28.0.0/24", "port 9000 by IPv6"];
+    assert_contains(&run("tepui compose up -d"), &notes);
+    cluster.site.wait_for("tepui status", |status| status.stdout.contains("no IPv4 default route"));
+
     let second = cluster.hosts[1].network.ip.to_string();
     assert_eq!(["db", "hub"].map(|service| cluster.host_of(service)), [second.as_str(); 2]);
     assert_eq!(cluster.exec("db", "hostname -i"), "172.28.0.254");
+    assert_eq!(cluster.exec("db", "grep -cw node1 /etc/hosts"), "1");
 
     assert_contains(&run("tepui compose up -d --scale db=2; true"), &["can have only one replica"]);
     assert_contains(&run("! tepui compose up -d --scale hub=2 hub"), &["can't listen on the same port"]);
