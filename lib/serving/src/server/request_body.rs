@@ -13,6 +13,7 @@ use http::header::{CONTENT_TYPE, EXPECT, HeaderValue};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
+use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 /// Largest unread rest of a body that is read, and the timeout for that.
@@ -22,6 +23,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a larger rest is kept unread after the response.
 const LINGER: Duration = Duration::from_secs(5);
+/// Places for such rests, each of which can fill an HTTP/2 stream's window of 2 MiB. Further ones are dropped at once.
+static LINGERING: Semaphore = Semaphore::const_new(32);
 
 /// Body of a request; empty by default.
 #[derive(Debug, Default)]
@@ -68,11 +71,13 @@ impl UnreadBody {
             false
         };
 
-        if timeout(READ_TIMEOUT, reading).await != Ok(true) {
+        if timeout(READ_TIMEOUT, reading).await != Ok(true)
+            && let Ok(place) = LINGERING.try_acquire()
+        {
             // Dropping the unfinished body now would reset the stream before the client has read the response.
             background::spawn(async move {
                 sleep(LINGER).await;
-                drop(body);
+                drop((body, place));
             });
         }
     }
