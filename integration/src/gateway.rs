@@ -78,6 +78,10 @@ impl Gateway {
         self.ingress
     }
 
+    pub fn pid(&self) -> u32 {
+        self.daemon.pid()
+    }
+
     /// Its log.
     pub fn log(&self) -> String {
         self.daemon.log()

@@ -17,6 +17,7 @@ LONG_TESTS='package(integration) and (
     or test(/^system::three_servers::(outages_of_|seven_commands_)/)
     or test(/^(system::builds::built_image_outlives_|launch::system::a_debian_image_has_)/)
     or test(/^system::volume_backups::(databases::busy_|interruptions::killed_|single_host::)/)
+    or test(/^(system::waiting_requests|server::broken_release)::/)
     or test(=system::whole_system::data_and_traffic_survive_the_second_plan)
     or test(/^(released|released_server|several_masters|server::recovery)::system::/)
     or test(/^released_server::(a_server_restores_the_backup|the_target)_of_each_release/))'

@@ -19,4 +19,5 @@ mod team_volumes;
 mod three_servers;
 mod vm;
 mod volume_backups;
+mod waiting_requests;
 mod whole_system;
