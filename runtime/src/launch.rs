@@ -66,6 +66,11 @@ pub enum LaunchError {
         /// Error of the connection.
         source: io::Error,
     },
+    /// The read timeout of the connection expired. The keeper may still run.
+    #[error(
+        "the keeper of {0} did not report in time; the host may be overloaded, or see keeper.log in its runtime directory"
+    )]
+    KeeperSilent(ContainerId),
 }
 
 /// A running command.
@@ -293,6 +298,9 @@ impl KeeperHandle {
     fn next(&mut self) -> Result<Report, LaunchError> {
         match self.report() {
             Ok(Report::Failed(failure)) => Err(LaunchError::Failed { id: self.id.clone(), failure }),
+            Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => {
+                Err(LaunchError::KeeperSilent(self.id.clone()))
+            }
             report => report.map_err(|source| LaunchError::KeeperLost { id: self.id.clone(), source }),
         }
     }
@@ -351,4 +359,20 @@ fn request_file(request: &LaunchRequest) -> io::Result<OwnedFd> {
     file.write_all(&bytes)?;
     seal(&file)?;
     Ok(file.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_keeper_is_not_reported_as_exited() {
+        let (stream, keeper_end) = UnixStream::pair().unwrap();
+        stream.set_read_timeout(Some(Duration::from_millis(1))).unwrap();
+        let mut keeper = KeeperHandle::new(ContainerId::new("c").unwrap(), stream);
+        assert!(matches!(keeper.wait_started(), Err(LaunchError::KeeperSilent(_))));
+
+        drop(keeper_end);
+        assert!(matches!(keeper.wait_started(), Err(LaunchError::KeeperLost { .. })));
+    }
 }
