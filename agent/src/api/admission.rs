@@ -135,10 +135,13 @@ fn check_parent(
         verdict = verdict
             .and_then(|()| restrictions.require(Rule::HostUsers, "the container uses the host's user ids"));
     }
-    let advice = format!("Container {id} is older than its workload policy; restart its task.");
-    verdict
-        .map(|()| has_user_namespace)
-        .map_err(|violation| forbidden(format!("{advice} Until then {violation}")))
+    verdict.map(|()| has_user_namespace).map_err(|violation| {
+        forbidden(format!(
+            "Container {id} is older than its workload policy: {} (rule {}). Run `tepui apply` for its stack, or restart \
+             its task if it has none; `tepui status` says if that isn't enough",
+            violation.what, violation.rule
+        ))
+    })
 }
 
 fn forbidden(why: impl ToString) -> ErrorResponse {

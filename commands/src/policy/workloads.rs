@@ -1,8 +1,9 @@
 //! The workloads of the cluster, by path: for warnings about new policies.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal as _};
 
+use api::labels::STACK_FORMAT_LABEL;
 use client::Master;
 use command_line::print::{self, visible};
 use model::TaskState;
@@ -66,7 +67,31 @@ impl Workloads {
     ) -> bool {
         let Some(warning) = self.violation_warning(grants, path) else { return false };
         print::note(warning);
+        for (advice, paths) in self.beyond_defaults(grants, path) {
+            let paths = Vec::from_iter(paths.iter().map(ToString::to_string));
+            print::note(format_args!("warning: {}: {}", named(&paths), visible(&advice)));
+        }
         self.has_new_violation(old_grants, grants, path)
+    }
+
+    /// The running workloads at `path` for which the policy's defaults aren't enough, by their remedy.
+    pub fn beyond_defaults(&self, grants: &AccessRecord, path: &Path) -> BTreeMap<String, BTreeSet<Path>> {
+        let mut by_advice = BTreeMap::<String, BTreeSet<Path>>::new();
+        for placed in self.tasks().filter(|placed| path.covers(&placed.path)) {
+            let Some(restrictions) = grants.restrictions_at(&placed.path) else { continue };
+            let task = v1::TaskInfo {
+                container: placed.task.container.as_deref().cloned(),
+                ..v1::TaskInfo::default()
+            };
+            let mut labels = placed.task.labels.iter().flat_map(|labels| &labels.labels);
+            let is_compose = labels.any(|label| label.key == STACK_FORMAT_LABEL);
+            if let Some(advice) =
+                restrictions.advise_beyond_defaults(&task, self.executor_of(placed.task), is_compose)
+            {
+                by_advice.entry(advice).or_default().insert(placed.path);
+            }
+        }
+        by_advice
     }
 
     fn violation_warning(&self, grants: &AccessRecord, path: &Path) -> Option<String> {
@@ -155,7 +180,7 @@ fn violation(
 
 /// Asks at a terminal whether to make a change after which workloads can't restart. A script gets only the warnings.
 pub fn confirm_violations() -> anyhow::Result<()> {
-    let consequence = "After a crash or a reboot, they stay down until you deploy them again.";
+    let consequence = "After a crash or a reboot, they stay down until you do as these warnings say.";
     crate::volume::confirm(consequence, !io::stdin().is_terminal())
 }
 
@@ -193,6 +218,9 @@ mod tests {
         assert!(workloads.violation_warning(&restricted, &shop).unwrap().ends_with("web.1 (rule no-image)"));
         assert_eq!(workloads.violation_warning(&open, &shop), None);
         assert_eq!(workloads.violation_warning(&restricted, &Path::of("/bank")), None);
+        let [(advice, paths)] =
+            Vec::from_iter(workloads.beyond_defaults(&restricted, &shop)).try_into().unwrap();
+        assert!(advice.contains("--unrestricted") && paths == [Path::of("/shop/web")].into(), "{advice}");
         assert!(workloads.has_new_violation(&open, &restricted, &shop));
         assert!(!workloads.has_new_violation(&restricted, &restricted, &shop));
     }

@@ -90,7 +90,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             let mut stops_restarts = workloads.warn_about_violations(&old_grants, &draft, &path);
             let had_role = old_grants.policies.get(&path).is_some_and(|policy| policy.role.is_some());
             if !is_namesake && !had_role {
-                stops_restarts |= warn_of_older_definitions(&schedulers, &workloads, name).await;
+                stops_restarts |= warn_of_older_definitions(&schedulers, &workloads, &draft, name).await;
             }
             if stops_restarts {
                 confirm_violations()?;
@@ -120,10 +120,20 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 }
 
 /// Warns of the apps and jobs that were at the team's path before it had a role. Returns whether there may be any.
-async fn warn_of_older_definitions(schedulers: &Schedulers<'_>, workloads: &Workloads, team: &str) -> bool {
+async fn warn_of_older_definitions(
+    schedulers: &Schedulers<'_>,
+    workloads: &Workloads,
+    grants: &AccessRecord,
+    team: &str,
+) -> bool {
     let path = Path::of(team);
     let warnings = match schedulers.definitions(workloads, &path).await {
-        Ok(older) => migration_warnings(team, &older),
+        Ok(mut older) => {
+            // These have got their own advice.
+            let advised = workloads.beyond_defaults(grants, &path);
+            older.retain(|definition| !advised.values().any(|paths| paths.contains(&definition.path)));
+            migration_warnings(team, &older)
+        }
         Err(why) => vec![format!("warning: failed to look for older apps and jobs at {path}: {why:#}")],
     };
     for warning in &warnings {

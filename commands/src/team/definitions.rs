@@ -18,7 +18,7 @@ use crate::policy::workloads::{Workloads, named};
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Definition {
     kind: &'static str,
-    path: Path,
+    pub path: Path,
     /// The role for which its persistent volumes are reserved, if it has any.
     volume_role: Option<String>,
     is_in_stack: bool,

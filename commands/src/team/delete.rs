@@ -10,7 +10,7 @@ use command_line::connection::{self, ChronosFlag, MarathonFlag, with_master};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, finish};
 use command_line::print;
-use security::access::{Path, TeamChange};
+use security::access::{Path, TeamChange, advise_exemption};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -67,7 +67,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 definitions.context("failed to list the team's apps and jobs; --force skips that")?;
             let remaining: Vec<String> = definitions.iter().map(ToString::to_string).collect();
             if !remaining.is_empty() {
-                bail!("the team {name} still has {}; remove them first", named(&remaining));
+                bail!(
+                    "the team {name} still has {}; remove them first. To keep them running without the team's restrictions, {}",
+                    named(&remaining),
+                    advise_exemption(&path)
+                );
             }
         }
 

@@ -1,11 +1,15 @@
 //! Admission checks for a team's workloads: its workload policy, and its share of the store.
 
+use std::collections::BTreeMap;
+
+use api::labels::STACK_FORMAT_LABEL;
 use model::docker::{NetworkError, Parameters, resolve_network};
 use model::limits::Usage;
 use model::mount_targets::{self, InvalidTarget};
 use model::named_volumes::{NamedVolume, VolumeError, named_source};
 use model::networks::wanted;
 use model::problems::{Problem, ProblemKind, Subject};
+use model::services::STACK_LABEL;
 use security::access::{AccessRecord, Action, ForeignNetwork, Path, Rights, Role, Violation, WrongRole};
 use wire::v1;
 
@@ -36,32 +40,53 @@ pub enum Forbidden {
 }
 
 impl Forbidden {
-    /// The problem of a stored workload that would be refused at its next launch. `remedy` submits it again.
-    pub fn problem(&self, subject: Subject, path: &Path, remedy: &str) -> Option<Problem> {
-        // The errors go on to advise a wider policy, although its defaults are usually enough.
-        let why = match self {
-            Forbidden::Rule(Violation { what, .. }) => what.clone(),
-            Forbidden::Role(WrongRole { required, .. }) => format!("it is not in the role {required}"),
+    /// What a policy has against a stored workload. The errors go on to advise a wider policy, although its defaults are
+    /// usually enough.
+    pub fn reason(&self) -> Option<String> {
+        match self {
+            Forbidden::Rule(Violation { what, rule, .. }) => Some(format!("{what} (rule {rule})")),
+            Forbidden::Role(WrongRole { required, .. }) => Some(format!("it is not in the role {required}")),
             Forbidden::Network(ForeignNetwork { network, .. }) => {
-                format!("the network {network} belongs to another team")
+                Some(format!("the network {network} belongs to another team"))
             }
-            Forbidden::NetworkSettings(_) | Forbidden::Volume(_) => self.to_string(),
-            Forbidden::MountTarget(_) => return None,
-        };
-        let cause = format!("a workload policy keeps it from starting again: {why}");
+            Forbidden::NetworkSettings(_) | Forbidden::Volume(_) => Some(self.to_string()),
+            Forbidden::MountTarget(_) => None,
+        }
+    }
+
+    /// The problem of a stored workload that would be refused at its next launch.
+    pub fn problem(&self, subject: Subject, path: &Path, remedy: &str) -> Option<Problem> {
+        let cause = format!("a workload policy keeps it from starting again: {}", self.reason()?);
         Some(Problem::warning(ProblemKind::PolicyViolation, subject, cause, remedy).owned_by(path))
     }
 }
 
-/// How a workload gets the defaults of its policy: with its stack, or else by its own `command`.
-pub fn policy_remedy(stack: Option<&String>, command: &str) -> String {
-    match stack {
-        Some(stack) => format!("run `tepui apply` for the stack {stack} to give it the policy's defaults"),
-        None => format!("run `{command}` to give it the policy's defaults"),
-    }
-}
-
 impl LaunchInfo {
+    /// How a stored workload with these labels can start under its policy. If the defaults are enough, it gets them with
+    /// its stack, or else by its own `command`.
+    pub fn policy_remedy(
+        &self,
+        grants: &AccessRecord,
+        path: &Path,
+        labels: &BTreeMap<String, String>,
+        command: &str,
+    ) -> String {
+        let is_compose = labels.contains_key(STACK_FORMAT_LABEL);
+        if let Some(restrictions) = grants.restrictions_at(path) {
+            let advise = |task| restrictions.advise_beyond_defaults(task, self.executor.as_ref(), is_compose);
+            if let Some(advice) = self.tasks.iter().find_map(advise) {
+                return advice;
+            }
+        }
+
+        match labels.get(STACK_LABEL) {
+            Some(stack) => {
+                format!("run `tepui apply` for the stack {stack} to give it the policy's defaults")
+            }
+            None => format!("run `{command}` to give it the policy's defaults"),
+        }
+    }
+
     /// Validates the mount targets, and applies the checks of workload policies that the master makes when this is launched
     /// at a path.
     pub fn check_policy(&self, grants: &AccessRecord, path: &Path) -> Result<(), Forbidden> {

@@ -7,10 +7,9 @@ use std::sync::Arc;
 
 use model::problems::{Problem, Subject};
 use model::resources::{Amount, Ranges};
-use model::services::STACK_LABEL;
 use model::{AgentId, Resource, TaskId};
 use scheduling::records::encode;
-use scheduling::teams::{Forbidden, TeamUsage, limited_path, limited_team, policy_remedy};
+use scheduling::teams::{Forbidden, TeamUsage, limited_path, limited_team};
 use scheduling::{Agent, LaunchInfo};
 use security::access::{AccessRecord, Action, Object, Path, Rights};
 use serde_json::Value;
@@ -156,8 +155,10 @@ impl Admission<'_> {
                 && !job.spec.is_one_shot()
                 && let Err(forbidden) = self.check_launch(name, &job.spec)
             {
-                let remedy = policy_remedy(job.spec.about.labels.get(STACK_LABEL), "tepui job create FILE");
                 let path = Path::of(&job.spec.path(name));
+                let launch = example_launch(name, &job.spec);
+                let remedy =
+                    launch.policy_remedy(self.grants, &path, &job.spec.about.labels, "tepui job create FILE");
                 problems.extend(forbidden.problem(Subject::new("job", name), &path, &remedy));
             }
         }

@@ -5,10 +5,9 @@
 use std::collections::BTreeSet;
 
 use model::limits::Usage;
-use model::problems::{Problem, Subject};
-use model::services::STACK_LABEL;
+use model::problems::{Problem, ProblemKind, Severity, Subject};
 use scheduling::records::encode;
-use scheduling::teams::{Forbidden, TeamUsage, limited_path, limited_team, policy_remedy};
+use scheduling::teams::{Forbidden, TeamUsage, limited_path, limited_team};
 use security::access::{AccessRecord, Action, Object, Path, Rights, Rule};
 
 use super::Refusal;
@@ -49,10 +48,8 @@ impl Admission<'_> {
             if self.reduced_spec(id, target).is_some() {
                 continue;
             }
-            check_policy(self.view, self.grants, id, &target.spec).map_err(|forbidden| {
-                let status = if matches!(forbidden, Forbidden::MountTarget(_)) { 422 } else { 403 };
-                Refusal::new(status, format!("{id}: {forbidden}")).about(id)
-            })?;
+            check_policy(self.view, self.grants, id, &target.spec)
+                .map_err(|forbidden| self.refuse(id, target, &forbidden).about(id))?;
             self.check_role(id, &target.spec).map_err(|refusal| refusal.about(id))?;
             growing.push(id);
         }
@@ -70,6 +67,25 @@ impl Admission<'_> {
                 .map_err(|limit| Refusal::new(403, limit.to_string()))?;
         }
         Ok(())
+    }
+
+    /// A restart or a start is refused for the stored definition, so its remedy is that of an app older than its policy.
+    fn refuse(&self, id: &PathId, target: &Target, forbidden: &Forbidden) -> Refusal {
+        let Some(reason) = forbidden.reason() else { return Refusal::new(422, format!("{id}: {forbidden}")) };
+        // Compose counts restarts and stops in labels, and `admit` has filled in the role.
+        if let Some((_, goal)) = self.view.run_spec(id)
+            && (target.restart || target.count != goal.count)
+            && (Spec {
+                labels: goal.spec.labels.clone(),
+                role: goal.spec.role.clone(),
+                ..target.spec.clone()
+            })
+            .repeats(&goal.spec)
+        {
+            let remedy = remedy(self.view, self.grants, id, &goal.spec);
+            return Refusal::new(403, format!("{id} is older than its workload policy: {reason}; {remedy}"));
+        }
+        Refusal::new(403, format!("{id}: {forbidden}"))
     }
 
     /// The app's current definition, if the target has the same one and no more instances.
@@ -186,8 +202,9 @@ pub fn limit_problems(view: &View, grants: &AccessRecord) -> Vec<Problem> {
     problems
 }
 
-/// The apps and pods that are older than their workload policy, and so couldn't replace an instance.
-pub fn policy_problems(view: &View, grants: &AccessRecord) -> Vec<Problem> {
+/// The apps and pods that are older than their workload policy, and so couldn't replace an instance. That is critical for
+/// one that the `known` problems show to be down, since it never recovers by itself.
+pub fn policy_problems(view: &View, grants: &AccessRecord, known: &[Problem]) -> Vec<Problem> {
     if grants.policies.is_empty() {
         return Vec::new();
     }
@@ -198,7 +215,16 @@ pub fn policy_problems(view: &View, grants: &AccessRecord) -> Vec<Problem> {
             && let Err(forbidden) = check_stored(view, grants, id, &goal.spec)
         {
             let subject = Subject::new(if goal.spec.is_pod() { "pod" } else { "app" }, id);
-            problems.extend(forbidden.problem(subject, &Path::of(id.as_str()), &remedy(id, &goal.spec)));
+            let is_down =
+                known.iter().any(|other| other.kind == ProblemKind::AppDown && other.subject == subject);
+            let remedy = remedy(view, grants, id, &goal.spec);
+            let Some(mut problem) = forbidden.problem(subject, &Path::of(id.as_str()), &remedy) else {
+                continue;
+            };
+            if is_down {
+                problem.severity = Severity::Critical;
+            }
+            problems.push(problem);
         }
     }
     problems
@@ -217,8 +243,14 @@ pub(super) fn check_stored(
 }
 
 /// How an app or a pod that fails [`check_stored`] can start again.
-pub(super) fn remedy(id: &PathId, spec: &Spec) -> String {
-    policy_remedy(spec.labels.get(STACK_LABEL), &format!("tepui app update {id} FILE --replace"))
+pub(super) fn remedy(view: &View, grants: &AccessRecord, id: &PathId, spec: &Spec) -> String {
+    let command = format!("tepui app update {id} FILE --replace");
+    example_launch(id, spec, &view.settings).policy_remedy(
+        grants,
+        &Path::of(id.as_str()),
+        &spec.labels,
+        &command,
+    )
 }
 
 /// Checks a definition against the workload policies, on the messages that would launch it.

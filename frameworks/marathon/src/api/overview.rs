@@ -124,7 +124,7 @@ impl ApiRequest {
     pub(super) fn problems(&self, mut problems: Vec<Problem>) -> Response {
         problems.extend(self.view().problems(self.now));
         problems.extend(limit_problems(&self.view(), &self.grants));
-        problems.extend(policy_problems(&self.view(), &self.grants));
+        problems.extend(policy_problems(&self.view(), &self.grants, &problems));
         ok(&json!(self.leader.event_loop.problem_list("marathon", problems, &self.rights)))
     }
 
@@ -152,8 +152,9 @@ impl ApiRequest {
         if let Some((_, goal)) = view.run_spec(id)
             && let Err(why) = check_stored(&view, &self.grants, id, &goal.spec)
         {
-            explained = Explanation::new(format!("no new instance can be launched: {why}"))
-                .with_remedy(format!("Running instances stay; {}.", remedy(id, &goal.spec)));
+            explained = Explanation::new(format!("no new instance can be launched: {why}")).with_remedy(
+                format!("Running instances stay; {}.", remedy(&view, &self.grants, id, &goal.spec)),
+            );
         }
         if let Some(problem) = self.leader.event_loop.problem() {
             explained = Explanation::new(problem).with_remedy(format!(

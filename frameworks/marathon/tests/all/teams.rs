@@ -9,6 +9,7 @@ use marathon::api::schema::Cluster;
 use marathon::logic::{Change, Effect, Event, Offer, PathId, Quotas, Request, Spec, View};
 use marathon::messages::task_info;
 use model::TaskState;
+use model::problems::{self, Problem, ProblemKind};
 use scheduling::teams::{MAX_TEAM_BYTES, MAX_TEAM_DEFINITIONS, MAX_TEAM_INSTANCES};
 use security::access::{AccessPolicy, AccessRecord, Grant, Path, Role, Rule, Subject, Who, WorkloadPolicy};
 use serde_json::{Value, json};
@@ -223,7 +224,10 @@ fn apps_older_than_their_policy_can_only_shrink() {
 fn workloads_older_than_their_policy_are_problems_until_submitted_again() {
     let mut fixture = Fixture::without_policy();
     let problems = |fixture: &Fixture| -> Vec<String> {
-        policy_problems(&fixture.scheduler.view(), &fixture.grants).iter().map(ToString::to_string).collect()
+        policy_problems(&fixture.scheduler.view(), &fixture.grants, &[])
+            .iter()
+            .map(ToString::to_string)
+            .collect()
     };
     let web = app(json!({"id": "/shop/web", "labels": {"tepui.stack": "shop"}}));
     let pod = pod(json!({"image": {"kind": "DOCKER", "id": "web"}}));
@@ -252,6 +256,27 @@ fn workloads_older_than_their_policy_are_problems_until_submitted_again() {
     fixture.submit(|view, cluster| change::update_app(view, cluster, &id, &web, update)).unwrap();
     fixture.put_pod(&pod).unwrap();
     assert_eq!(problems(&fixture), [""; 0]);
+}
+
+#[test]
+fn restart_and_status_name_the_cure_that_works() {
+    let mut fixture = Fixture::without_policy();
+    let labels = json!({"tepui.stack": "shop"});
+    let volume = json!({"containerPath": "/data", "hostPath": "/srv/shop/data", "mode": "RW"});
+    let container = json!({"docker": {"image": "db"}, "volumes": [volume]});
+    fixture.put("/shop/db", &json!({"id": "/shop/db", "labels": labels, "container": container})).unwrap();
+    fixture.put("/shop/web", &app(json!({"id": "/shop/web", "labels": labels}))).unwrap();
+    fixture.set_policy(&[]);
+
+    let down = Problem::warning(ProblemKind::AppDown, problems::Subject::new("app", "/shop/db"), "down", "");
+    let [db, web] = policy_problems(&fixture.scheduler.view(), &fixture.grants, &[down]).try_into().unwrap();
+    assert!(db.is_critical() && db.remedy.contains("/shop --unrestricted"), "{db}");
+    assert!(!web.is_critical() && web.remedy.contains("`tepui apply`"), "{web}");
+
+    for (id, problem) in [("/shop/db", db), ("/shop/web", web)] {
+        let refusal = fixture.submit(|view, _| change::restart_app(view, &PathId::new(id))).unwrap_err();
+        assert!(refusal.contains(&problem.remedy) && !refusal.contains("--allow"), "{refusal}");
+    }
 }
 
 #[test]

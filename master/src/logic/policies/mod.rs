@@ -1,5 +1,6 @@
 //! Enforces workload policies when tasks are launched. The calls of all schedulers and protocols arrive here.
 
+use api::labels::STACK_FORMAT_LABEL;
 use model::networks::wanted;
 use model::services::{Publication, STACK_LABEL};
 use model::{Resource, Resources, Role};
@@ -102,7 +103,8 @@ fn check_task(workload: &Workload<'_>, task: &v1::TaskInfo) -> Result<(), String
     }
 
     let Some(restrictions) = grants.restrictions_at(&path) else { return Ok(()) };
-    check_restrictions(restrictions, workload, task).map_err(|why| with_remedy(why, task))?;
+    check_restrictions(restrictions, workload, task)
+        .map_err(|why| with_remedy(&why, restrictions, workload, task))?;
 
     if !agent.enforces_policies {
         return Err(format!(
@@ -140,12 +142,22 @@ fn check_restrictions(
 }
 
 /// Puts the remedy for a stack first. Its scheduler has admitted the definition, so the policy is the newer of the two.
-fn with_remedy(why: String, task: &v1::TaskInfo) -> String {
-    let mut labels = task.labels.iter().flat_map(|labels| &labels.labels);
-    if labels.any(|label| label.key == STACK_LABEL) {
-        return format!("its stack is older than its workload policy, so run `tepui apply` again: {why}");
+fn with_remedy(
+    why: &str,
+    restrictions: Restrictions<'_>,
+    workload: &Workload<'_>,
+    task: &v1::TaskInfo,
+) -> String {
+    let has_label =
+        |key: &str| task.labels.iter().flat_map(|labels| &labels.labels).any(|label| label.key == key);
+    if !has_label(STACK_LABEL) {
+        return why.to_owned();
     }
-    why
+
+    match restrictions.advise_beyond_defaults(task, workload.executor, has_label(STACK_FORMAT_LABEL)) {
+        Some(advice) => format!("its stack is older than its workload policy, and {advice}"),
+        None => format!("its stack is older than its workload policy, so run `tepui apply` again: {why}"),
+    }
 }
 
 /// Keeps the servers' moved ports from restricted teams. The policy itself knows only the default ones.
