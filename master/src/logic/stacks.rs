@@ -164,13 +164,23 @@ fn archive_result(record: &mut StackRecord) {
     record.earlier_results.truncate(MAX_HISTORY);
 }
 
-/// Removes the records of a deleted team.
+/// Removes the records of a deleted team, except for what leads to its data in host paths.
 pub(super) fn remove_below(state: &mut State, path: &Path) {
-    let names: Vec<String> =
-        state.stacks.keys().filter(|name| path.covers(&Path::of(name))).cloned().collect();
-    for name in names {
-        write(state, name, None, None);
+    let records = state.stacks.iter().filter(|(name, _)| path.covers(&Path::of(name)));
+    let remains: Vec<_> = records.map(|(name, record)| (name.clone(), host_data_record(record))).collect();
+    for (name, record) in remains {
+        write(state, name, record, None);
     }
+}
+
+/// A record with only the settings about a stack's host paths, if it has any. Without them it would start on copies.
+fn host_data_record(record: &StackRecord) -> Option<StackRecord> {
+    let StackSettings { hosts, mounts, legacy, .. } = surviving_settings(record.settings.clone());
+    (!hosts.is_empty()).then(|| StackRecord {
+        name: record.name.clone(),
+        settings: StackSettings { hosts, mounts, legacy, ..StackSettings::default() },
+        ..StackRecord::default()
+    })
 }
 
 /// Sets or, with `None`, removes a record at once, and starts its registry write. The call is answered when that is done.
@@ -474,6 +484,18 @@ mod tests {
             let begin = StackChange::Begin { origin, settings: settings.clone() };
             assert_eq!(send(table, 0.0, "anna", begin), is_allowed, "{directory}");
         }
+    }
+
+    #[test]
+    fn only_the_place_of_a_stack_outlasts_its_team() {
+        let mut record =
+            StackRecord { claims: ["host:shop.example".to_owned()].into(), ..StackRecord::default() };
+        record.settings.images.insert("/shop/db".to_owned(), "db:1".to_owned());
+        assert_eq!(host_data_record(&record), None);
+
+        record.settings.hosts.insert("in_place:/shop".to_owned(), "a1".to_owned());
+        let settings = StackSettings { hosts: record.settings.hosts.clone(), ..StackSettings::default() };
+        assert_eq!(host_data_record(&record), Some(StackRecord { settings, ..StackRecord::default() }));
     }
 
     /// Applies an event, and completes the writes that it starts.
