@@ -167,13 +167,22 @@ fn a_renamed_directory_gets_no_second_writer() {
     host.compose("blog", "exec -T db touch /data/rows", 0);
 
     fs::rename(host.path("blog"), host.path("journal")).or_fail("blog");
-    let refused = host.compose("journal", "up -d --in_place", 1);
-    assert_contains(&refused.stderr, &["the stack blog still writes", "-p blog up -d --in_place --adopt"]);
+    for line in ["up -d --in_place", "up -d"] {
+        let refused = host.compose("journal", line, 1);
+        assert_contains(
+            &refused.stderr,
+            &["the stack blog still writes", "-p blog up -d --in_place --adopt"],
+        );
+    }
 
     host.run("compose -f journal/compose.yaml -p blog stop @").expect(0);
     host.run("compose -f journal/compose.yaml -p blog up @ -d --in_place --adopt").expect(0);
     assert_eq!(host.run("compose -p blog exec @ -T db ls /data").stdout, "rows\n");
-    host.run("compose -f journal/compose.yaml -p second up @ -d --in_place").expect(0);
+
+    host.write("journal", "volumes: ['./data:/data']", "name: second");
+    assert_contains(&host.compose("journal", "up -d --in_place", 1).stderr, &["-p blog down", "-p second"]);
+    let warned = host.run("compose -f journal/compose.yaml -p second up @ -d --in_place").expect(0);
+    assert_contains(&warned.stderr, &["the running stack blog writes"]);
 }
 
 #[test]

@@ -16,7 +16,7 @@ use compose::stack::{Kind, Object, Stack};
 use compose::translate::{InPlace, ids};
 use model::project_files::{SINGLE_FILE, is_project_volume};
 use model::stacks::{HostPath, MountPlace, StackSettings};
-use security::access::Rule;
+use security::access::{self, Rule};
 
 use super::facts::{Facts, Step};
 use super::options::Options;
@@ -143,18 +143,24 @@ pub(super) fn is_running(definition: &Definition) -> bool {
     (definition.app().is_some() || definition.is_scheduled_service()) && !definition.is_stopped()
 }
 
-fn forbids_host_paths(facts: &Facts) -> bool {
-    let policy = facts.answers.permissions.as_ref().and_then(|permissions| permissions.policy.as_ref());
-    policy.is_some_and(|policy| !policy.restrictions().allows(Rule::HostPaths))
+/// The path of the stack's workload policy, if that forbids host paths.
+fn forbidding_policy(facts: &Facts) -> Option<&access::Path> {
+    let policy = facts.answers.permissions.as_ref()?.policy.as_ref()?;
+    (!policy.restrictions().allows(Rule::HostPaths)).then_some(&policy.path)
 }
 
 /// The project's directory with the agent on this machine. Of several agents, that of the `old` place wins.
 fn find_place(facts: &Facts, old: Option<&InPlace>) -> Step<Option<InPlace>> {
-    if forbids_host_paths(facts) {
+    if let Some(path) = forbidding_policy(facts) {
+        // A stack that has its data in place never switches to a copy.
+        let alternative = if old.is_none() {
+            "deploy without the flag and fetch files with `tepui compose cp`, or "
+        } else {
+            ""
+        };
         return refuse(&format!(
-            "--in_place needs host paths, which the workload policy of {} forbids; have an admin allow them, or deploy \
-             without the flag and fetch files with `tepui compose cp`",
-            facts.name
+            "--in_place needs host paths, which the workload policy of {path} forbids; {alternative}{}",
+            access::advise_exemption(path)
         ));
     }
 
@@ -286,10 +292,11 @@ fn check_copies(facts: &Facts, plan: &Plan, findings: &mut Findings) -> Step<()>
     for volume in &copies {
         let message = if with_data.contains(volume) {
             format!(
-                "--in_place: the copy {volume} holds data that the project lacks. Run {stop} and `tepui \
-                 volume export {volume} copy.tar`. Move its source in the project aside, and unpack the archive in its \
-                 place with `sudo tar --numeric-owner --exclude=.tepui-copied -xpf copy.tar -C DIR` (a single file is \
-                 named {SINGLE_FILE}). Then run `tepui volume delete {volume}`, and this command again"
+                "--in_place: containers have written to the copy {volume}; run {stop}, and choose which data to keep. To keep \
+                 the project's files, run `tepui volume delete {volume}`. Only if the copy is the newer one, first run `tepui \
+                 volume export {volume} copy.tar`, move its source in the project aside, and unpack the archive in its place \
+                 with `sudo tar --numeric-owner --exclude=.tepui-copied -xpf copy.tar -C DIR` (a single file is named \
+                 {SINGLE_FILE}). Then repeat this command"
             )
         } else if running(facts).any(|definition| definition.named_volumes().contains(volume)) {
             format!(
@@ -327,8 +334,14 @@ pub(crate) fn check_release(
     Ok(())
 }
 
+/// The remarks on where the services write: into new copies, or beside other stacks.
+pub(crate) fn describe_copies(facts: &Facts, plan: &Plan, options: &Options) -> Vec<String> {
+    let shared_paths = super::renames::describe_shared_paths(facts, plan);
+    describe_new_copies(facts, plan, options).into_iter().chain(shared_paths).collect()
+}
+
 /// Says that nothing is written back: when a service gets a new writable copy, and for each one-off container.
-pub(crate) fn describe_copies(facts: &Facts, plan: &Plan, options: &Options) -> Option<String> {
+fn describe_new_copies(facts: &Facts, plan: &Plan, options: &Options) -> Option<String> {
     let Facts { name, snapshot, .. } = facts;
     let mut sources = BTreeSet::new();
     let mut exports = BTreeSet::new();
@@ -358,7 +371,7 @@ pub(crate) fn describe_copies(facts: &Facts, plan: &Plan, options: &Options) -> 
     // `compose cp` reaches only the mounts of a running service.
     let advice = if options.is_one_off {
         format!("fetch it with {}", Vec::from_iter(exports).join(" and "))
-    } else if forbids_host_paths(facts) {
+    } else if forbidding_policy(facts).is_some() {
         "`tepui compose cp` fetches files".to_owned()
     } else {
         "on an agent's host, `up --in_place` mounts the real files".to_owned()
