@@ -48,7 +48,7 @@ pub(crate) fn plan(facts: &Facts, source: &Source, request: Request<'_>) -> Step
     let Facts { snapshot, records, agents, .. } = facts;
     let destroys = request.volumes;
     let record = facts.record.clone().unwrap_or_default();
-    let options = Options::default().with_stored(record.settings);
+    let options = Options { is_for_removal: true, ..Options::default() }.with_stored(record.settings);
     let Defined { mut stack, disabled, findings, .. } = define(facts, source, &options, &[])?;
 
     // A stack that was only named with `-p` has no files, and so no objects.

@@ -26,6 +26,8 @@ pub(crate) struct Options {
     pub building: Building,
     /// The plan is for `compose run` of the named service.
     pub is_one_off: bool,
+    /// See [`compose::translate::Options::is_for_removal`].
+    pub is_for_removal: bool,
     /// There is no `-p`, which the user may have forgotten.
     pub is_name_implied: bool,
     pub selection: ServiceSelection,

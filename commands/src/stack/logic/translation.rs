@@ -5,14 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use compose::build::BuildOptions;
 use compose::translate::{self, MountFacts, SharedNetwork};
 use model::stacks::{HostPath, MAX_LOCATED_PATHS};
-use security::access::{PathPolicy, Restrictions, Rule};
+use security::access::{PathPolicy, Restrictions, Rule, TIME_ZONE_FILES};
 
 use super::agents::AgentState;
 use super::facts::{Facts, Step};
 use super::options::Options;
 use super::snapshot::Snapshot;
-
-const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
 
 /// What an agent has at the paths that the stack may mount there; `None` if it didn't answer.
 type Answer = Option<BTreeMap<String, HostPath>>;
@@ -32,6 +30,7 @@ pub(crate) fn options(facts: &Facts, options: &Options, agents: &[AgentState]) -
     let networks = &facts.snapshot.networks;
     Ok(translate::Options {
         default_memory_limit: options.settings.default_memory_limit,
+        is_for_removal: options.is_for_removal,
         earlier: options.earlier.clone(),
         lacking: options.lacking.clone(),
         dynamic_ports: options.settings.dynamic_ports,

@@ -37,7 +37,10 @@ pub(super) fn host_path(service: &Service<'_>, bind: &Bind<'_>) -> Option<PathBu
 
     // Docker: any other missing source becomes a directory of root. Agents do the same.
     let must_exist = bind.node.find(&["bind", "create_host_path"]).and_then(Node::as_bool) == Some(false);
-    if must_exist && bind.path.try_exists().is_ok_and(|exists| !exists) {
+    if must_exist
+        && !service.context.options.is_for_removal
+        && bind.path.try_exists().is_ok_and(|exists| !exists)
+    {
         service.refuse(bind.node, &format!("{} doesn't exist", quoted(&bind.host_path())));
     }
     Some(path)
@@ -80,6 +83,23 @@ mod tests {
 
         let places = Vec::from_iter(stack.mounts.unwrap().into_iter().map(|mount| mount.place));
         assert_eq!(places, vec![MountPlace::Host; 4]);
+    }
+
+    #[test]
+    fn removal_reads_no_source() {
+        let shop = Shop::with(&[("data/rows", "1")]);
+        let yaml = web(
+            "volumes: ['./data:/a', {type: bind, source: ./gone, target: /b, bind: {create_host_path: false}}]",
+        );
+        let mut options = Options::default();
+        assert!(shop.translate(&yaml, &options).is_err());
+
+        options.is_for_removal = true;
+        let stack = shop.translate(&yaml, &options).unwrap();
+        assert!(stack.secrets.is_empty() && stack.volumes.keys().any(|path| path.ends_with("/bind.data")));
+
+        options.mounts.in_place = Some(InPlace { host: "a1".to_owned(), directory: "/srv/shop".to_owned() });
+        shop.translate(&yaml, &options).unwrap();
     }
 
     #[test]

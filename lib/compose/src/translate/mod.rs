@@ -88,6 +88,8 @@ pub struct Options {
     pub lacking: LackingBehaviours,
     /// The app or job of each service that is in the cluster already.
     pub deployed: std::collections::BTreeMap<String, api::definition::Definition>,
+    /// Whether only the names of objects and volumes are needed, so that the sources of mounts need not be readable.
+    pub is_for_removal: bool,
     /// Whether published ports take any free host port.
     pub dynamic_ports: bool,
     /// Whether an agent's version has neither published ports nor service addresses.

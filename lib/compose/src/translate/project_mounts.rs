@@ -103,6 +103,9 @@ impl Builder<'_> {
     /// Reports a bind mount whose source doesn't exist. Returns whether an empty directory can take its place.
     fn check_missing_source(&self, mount: Mount<'_>, source: &ProjectPath, shown: &str) -> bool {
         let service = self.service;
+        if service.context.options.is_for_removal {
+            return true;
+        }
         if mount.node.find(&["bind", "create_host_path"]).and_then(Node::as_bool) == Some(false) {
             service.refuse(mount.node, &format!("{shown} doesn't exist"));
             return false;
@@ -170,6 +173,10 @@ impl Builder<'_> {
     /// Adds a file or a directory as secret files, or else as an image. Returns whether it is an image.
     pub fn add_content(&mut self, mount: Mount<'_>, payload: Payload<'_>, access: Access) -> bool {
         let service = self.service;
+        if service.context.options.is_for_removal {
+            return false;
+        }
+
         let Payload { path: source, shown, .. } = payload;
         // The files of a volume are listed below the mount point as if its top were mounted there.
         let files = match payload.subpath {
