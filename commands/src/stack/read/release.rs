@@ -50,7 +50,7 @@ impl Current {
         Ok(Restored::new(summary, release, self))
     }
 
-    /// Whether a rollback to this release would change no workload. The schedulers compare the definitions.
+    /// Whether the stack runs this release. The schedulers compare the definitions.
     pub async fn runs(&self, clients: &Clients, restored: &Restored) -> anyhow::Result<bool> {
         if !restored.has_same_objects(&self.snapshot) {
             return Ok(false);
@@ -58,7 +58,7 @@ impl Current {
         let mut findings = Findings::default();
         let changes =
             Box::pin(dry_run::compare(clients, &restored.stack, &self.snapshot, &mut findings)).await?;
-        Ok(findings.errors.is_empty() && changes.iter().all(Vec::is_empty))
+        Ok(findings.errors.is_empty() && restored.is_running(&changes, &self.snapshot))
     }
 
     /// The services that no deploy since this release has [broken](broken::spared_since).

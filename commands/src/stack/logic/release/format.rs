@@ -158,6 +158,20 @@ impl Release {
         hash(parts.to_string().as_bytes())
     }
 
+    /// Whether an object is deployed as this release has recorded it, apart from what the digest ignores.
+    pub fn is_deployed_as(&self, key: &Key, snapshot: &Snapshot) -> bool {
+        let Some(stored) = self.objects.iter().find(|object| object.key() == *key) else { return false };
+        let shown = match key.kind {
+            // Only Marathon's list has the resolved images.
+            Kind::App => snapshot.apps.iter().find(|app| app["id"] == key.id).cloned(),
+            _ => snapshot.objects.get(key).map(|deployed| deployed.definition.to_json()),
+        };
+        let Some(shown) = shown else { return false };
+
+        let shown = without_assigned_ports(without_status(shown), stored.definition.clone());
+        self.essence(&StoredObject { definition: shown, ..stored.clone() }) == self.essence(stored)
+    }
+
     /// The part of a definition that counts for the digest.
     fn essence(&self, object: &StoredObject) -> Value {
         let mut definition = object.typed();

@@ -9,8 +9,10 @@ use api::labels::{INSTANCES_LABEL, STOPPED_LABEL};
 use client::masking::Passwords;
 use compose::Location;
 use compose::stack::{FixedHostPort, Kind, Object, PlacementSet, Reference, Stack, Volume};
+use model::overview::FieldChange;
 use model::releases::ReleaseSummary;
 use model::stacks::{Origin, StackRecord};
+use security::access::Path;
 use serde_json::Value;
 
 use super::format::{
@@ -138,6 +140,16 @@ impl Restored {
         let leftovers = plan::leftovers(&self.stack, snapshot, &self.spared);
         self.stack.objects.iter().all(|object| snapshot.find(object).is_some())
             && leftovers.iter().all(|key| key.kind == Kind::Network || is_retired(&snapshot.objects[key]))
+    }
+
+    /// Whether the `changes` of its objects leave the workloads as they are, or only give them the defaults of a policy
+    /// that is newer than the release.
+    pub fn is_running(&self, changes: &[Vec<FieldChange>], snapshot: &Snapshot) -> bool {
+        self.stack.objects.iter().zip(changes).all(|(object, changes)| {
+            let has_policy =
+                snapshot.grants.restrictions_at(&Path::of(object.definition.path().as_str())).is_some();
+            changes.is_empty() || (has_policy && self.release.is_deployed_as(&Key::of(object), snapshot))
+        })
     }
 
     /// Makes the plan of an `apply --prune` that of a rollback.

@@ -327,3 +327,19 @@ fn a_release_older_than_its_policy_gets_the_defaults() {
         assert_eq!(json!([web["role"], web["networks"]]), json!([null, networks]));
     }
 }
+
+#[test]
+fn a_release_still_runs_if_only_its_policy_is_new() {
+    let images = json!({"web": {"digest": "sha256:1"}});
+    let web = |cmd: &str| json!([{"id": "/shop/web", "cmd": cmd, "labels": {"tepui.stack": "shop"}, "resolvedImages": images}]);
+    let mut current = Current::default();
+    current.snapshot.add(vec![web("two")[0].clone()], Default::default(), &[]);
+    let grants = json!({"version": 1, "grants": [], "policies": {"/shop": {"role": "shop"}}});
+    current.snapshot.grants = serde_json::from_value(grants).unwrap();
+
+    let changes: [Vec<FieldChange>; 1] = [vec![view(&json!({"field": "role", "old": "*", "new": "shop"}))]];
+    for (cmd, is_running) in [("one", false), ("two", true)] {
+        let restored = restore(capture(&web(cmd)), &mut current);
+        assert_eq!(restored.is_running(&changes, &current.snapshot), is_running, "{cmd}");
+    }
+}
