@@ -342,7 +342,7 @@ async fn print_addresses(
 
     let found = if let Some(master) = master {
         let mut routes = Reachability::of_routes(marathon, master, &app.id, deadline).await;
-        routes.prefer_https(master, app).await;
+        routes.ask_gateway(master, app).await;
         routes
     } else {
         Reachability::fetch(marathon, &app.id).await

@@ -9,7 +9,7 @@ use client::{
 use futures_util::future::join_all;
 use model::error_chain;
 use model::listeners::Listeners;
-use routing::route_check::{CheckedRoute, ROUTE_CHECK_PATH, RouteCheck};
+use routing::route_check::{CheckedRoute, ROUTE_CHECK_PATH, RouteCheck, RouteState};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -66,8 +66,8 @@ impl Reachability {
         }
     }
 
-    pub async fn prefer_https(&mut self, master: &Master, app: &App) {
-        prefer_https(master, app, &mut self.list.addresses).await;
+    pub async fn ask_gateway(&mut self, master: &Master, app: &App) {
+        ask_gateway(master, app, &mut self.list.addresses).await;
     }
 
     /// Where clients reach the app, in sentences. Empty if Marathon knows no address, or isn't tepui's Marathon.
@@ -174,14 +174,24 @@ impl Reachability {
     }
 }
 
-/// Changes the URLs for which the ingress has a certificate to HTTPS. Marathon knows only the labels.
-pub(super) async fn prefer_https(master: &Master, app: &App, addresses: &mut [Address]) {
-    if !addresses.iter().any(|address| address.url.starts_with("http://")) {
-        return;
+/// Completes the addresses with what the gateway knows. Marathon knows only the labels and the ages of apps.
+pub(super) async fn ask_gateway(master: &Master, app: &App, addresses: &mut [Address]) {
+    if addresses.iter().any(|address| address.url.starts_with("http://") || !address.routed_to.is_empty()) {
+        let routes = decoration(Box::pin(check_routes(master, app)).await).unwrap_or_default();
+        correct(addresses, &routes);
     }
+}
 
-    let routes = decoration(Box::pin(check_routes(master, app)).await).unwrap_or_default();
+/// Changes the URLs for which the ingress has a certificate to HTTPS, and drops the rivals that it doesn't prefer: a route
+/// returns to a stack that was down for a moment, although its apps are the younger ones then.
+fn correct(addresses: &mut [Address], routes: &[CheckedRoute]) {
     for address in addresses {
+        let route = routes.iter().find(|route| route.name == address.address);
+        if route.is_some_and(|route| matches!(route.state, RouteState::Answering | RouteState::Silent { .. }))
+        {
+            address.routed_to.clear();
+        }
+
         // A URL with a port leads to the HTTP listener of `tepui dev`.
         if let Some(rest) = address.url.strip_prefix("http://")
             && routes.iter().any(|route| route.has_certificate && route.name == rest.trim_end_matches('/'))
@@ -232,6 +242,20 @@ mod tests {
     use client::view;
 
     use super::*;
+
+    #[test]
+    fn gateway_decides_whether_a_rival_has_the_route() {
+        let taken = RouteState::Taken { app: None };
+        for (state, rival) in
+            [(Some(RouteState::Answering), ""), (Some(taken), "/pr-1/web"), (None, "/pr-1/web")]
+        {
+            let mut addresses = [view(&json!({"address": "www.example", "routed_to": "/pr-1/web"}))];
+            let route =
+                |state| CheckedRoute { name: "www.example".to_owned(), has_certificate: false, state };
+            correct(&mut addresses, state.map(route).as_slice());
+            assert_eq!(addresses[0].routed_to, rival);
+        }
+    }
 
     #[test]
     fn an_address_that_may_not_answer_has_a_remark() {

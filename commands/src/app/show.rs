@@ -41,7 +41,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         if addresses.addresses.iter().any(|address| !address.url.is_empty())
             && let Some(registration) = client::decoration(Box::pin(marathon.registration(None)).await)
         {
-            super::reachability::prefer_https(&registration.master, &app, &mut addresses.addresses).await;
+            super::reachability::ask_gateway(&registration.master, &app, &mut addresses.addresses).await;
         }
 
         let Details { mut apps, volumes, digests, .. } = marathon.details(&id).await?;

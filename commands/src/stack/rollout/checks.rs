@@ -139,7 +139,7 @@ impl Checks<'_> {
         let mut found = Reachability::default();
         if app.tasks_running > 0 && (app.pod.is_some() || !has_no_ports) {
             found = Reachability::of_service(marathon, master, &app.id, deadline).await;
-            found.prefer_https(master, app).await;
+            found.ask_gateway(master, app).await;
         }
 
         let mut lines = vec![found.with_port_remark(outcome)];
