@@ -21,13 +21,14 @@ use crate::logic::state::View;
 const LOSS_TIME: Duration = Duration::from_secs(24 * 3600);
 /// Most apps that the description of holds names.
 const MAX_HOLDERS: usize = 3;
+const SEE_AGENT: &str = "`tepui agents list` shows its state.";
 const FREE_SPACE: &str = "It starts once space is freed there.";
 
-/// The remedy for a replica whose kept files are on a full disk.
-fn advise_recreation(id: &PathId, spec: &Spec) -> String {
+/// The remedy for a replica that waits for its kept files, after `advice` about their agent.
+fn advise_recreation(advice: &str, id: &PathId, spec: &Spec) -> String {
     let command = recreate_command(id.as_str(), spec.labels.get(ALIASES_LABEL).map_or("", String::as_str));
     format!(
-        "{FREE_SPACE} {command} discards its files outside volumes, and lets it start on any agent that its volumes allow."
+        "{advice} {command} discards its files outside volumes, and lets it start on any agent that its volumes allow."
     )
 }
 
@@ -121,17 +122,20 @@ impl View {
         }
 
         let mut rows = Vec::new();
-        let mut remedy = "`tepui agents list` shows its state.".to_owned();
+        let mut remedy = String::new();
         let awaited = self.replicas.vacancies_of(id).iter().filter(|vacancy| vacancy.is_awaited());
         for known in awaited.filter_map(|vacancy| self.replicas.get(id, &vacancy.slot)) {
             let record = &known.state.record;
-            if known.state.standing != AgentStanding::Open {
-                rows.push(row(record, "it is down or can't start tasks".to_owned()));
+            let (obstacle, advice) = if known.state.standing != AgentStanding::Open {
+                ("it is down or can't start tasks", SEE_AGENT)
             } else if self.is_low_on_disk(&record.agent) {
-                rows.push(row(record, "its disk is full".to_owned()));
-                remedy =
-                    if record.root.is_some() { advise_recreation(id, spec) } else { FREE_SPACE.to_owned() };
-            }
+                ("its disk is full", FREE_SPACE)
+            } else {
+                continue;
+            };
+            rows.push(row(record, obstacle.to_owned()));
+            remedy =
+                if record.root.is_some() { advise_recreation(advice, id, spec) } else { advice.to_owned() };
         }
         if rows.len() < waiting as usize {
             return None;

@@ -141,7 +141,8 @@ fn replica_waits_for_a_reboot_but_not_for_a_dead_agent() {
     fixture.change(|replica| replica.standing = AgentStanding::Away);
     fixture.wait(60);
     assert!(fixture.offer(1, PLENTY).is_empty());
-    assert!(fixture.explain(APP).contains("waits for the agent that has"));
+    let explained = fixture.explain(APP);
+    assert!(explained.contains("waits for the agent that has") && explained.contains("--force_recreate"));
 
     fixture.wait(30);
     assert_eq!(fixture.offer(1, PLENTY).len(), 1);
