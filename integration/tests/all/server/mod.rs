@@ -2,6 +2,7 @@
 //! gets one command with a token.
 
 pub mod authentication;
+mod broken_release;
 mod certificates;
 pub mod downloads;
 mod firewalls;
