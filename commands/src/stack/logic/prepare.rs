@@ -56,6 +56,7 @@ pub(crate) fn plan(facts: &Facts, source: &Source, options: &Options) -> Step<(P
     in_place::check(facts, source, &plan, &mut findings)?;
     in_place::check_docker(facts, &plan, &options)?;
     renames::check_directory(facts, &plan, &options)?;
+    plan.remarks.extend(renames::describe_shared_paths(facts, &plan));
     plan.remarks.extend(in_place::describe_copies(facts, &plan, &options));
     volume_owners::spare_foreign(facts, &mut plan.removal, &plan.stack)?;
     note_unlimited(&plan, &options, &mut findings);

@@ -334,14 +334,8 @@ pub(crate) fn check_release(
     Ok(())
 }
 
-/// The remarks on where the services write: into new copies, or beside other stacks.
-pub(crate) fn describe_copies(facts: &Facts, plan: &Plan, options: &Options) -> Vec<String> {
-    let shared_paths = super::renames::describe_shared_paths(facts, plan);
-    describe_new_copies(facts, plan, options).into_iter().chain(shared_paths).collect()
-}
-
 /// Says that nothing is written back: when a service gets a new writable copy, and for each one-off container.
-fn describe_new_copies(facts: &Facts, plan: &Plan, options: &Options) -> Option<String> {
+pub(crate) fn describe_copies(facts: &Facts, plan: &Plan, options: &Options) -> Option<String> {
     let Facts { name, snapshot, .. } = facts;
     let mut sources = BTreeSet::new();
     let mut exports = BTreeSet::new();
