@@ -32,7 +32,7 @@ fn problems_of_workloads_and_hosts_are_listed_until_they_are_resolved() {
     busybox().write(&image);
     let image = image.display();
     let mut server = site.host(1);
-    let printed = start_first_server(&mut server, &stoppable("tepui server"));
+    let printed = start_first_server(&mut server, &stoppable("tepui server --ingress_wait=0secs"));
     let _agent = site.host_with(2, &format!("{} --hostname=h2 --local_image_dirs={image}", printed.agent));
     admin.run(&printed.login);
     site.wait_until_healthy(Size { servers: 1, agents: 1 });
