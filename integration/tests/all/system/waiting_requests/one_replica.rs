@@ -36,8 +36,6 @@ for module in list(sys.modules.values()):
 const QUICK_CLIENTS: [&str; 4] = ["get-1", "get-2", "post-1", "post-2"];
 /// These always have a request in flight, or a WebSocket.
 const LASTING_CLIENTS: [&str; 3] = ["hold-1", "hold-2", "socket"];
-/// The causes with which the ingress fails a request that has reached no instance.
-const UNSENT_CAUSES: [&str; 3] = ["unreachable", "no_running_instance", "no_healthy_instance"];
 
 /// The host's Python, with as much of its library as the app needs.
 fn guest_book_image() -> Image {
@@ -66,10 +64,12 @@ fn entries(request: &Https) -> Vec<(u32, String)> {
 }
 
 /// The number of requests that the ingress has failed with this cause.
-fn count_failures(metrics: &Https, cause: &str) -> u64 {
+fn count_failures(metrics: &Https, cause: &str) -> usize {
     let text = metrics.send().text;
     let lines = text.lines().filter(|line| line.contains(&format!("cause=\"{cause}\"")));
-    lines.map(|line| line.rsplit(' ').next().and_then(|count| count.parse::<u64>().ok()).or_fail(line)).sum()
+    lines
+        .map(|line| line.rsplit(' ').next().and_then(|count| count.parse::<usize>().ok()).or_fail(line))
+        .sum()
 }
 
 /// Waits until this run of the app serves every client.
@@ -102,6 +102,7 @@ fn assert_only_requests_in_flight_failed(results: &[Value], change: &str) {
     for client in QUICK_CLIENTS.into_iter().chain(LASTING_CLIENTS) {
         let failures = failures_of(client);
         assert!(failures.len() <= 1, "{change} failed {} requests: {:?}", failures.len(), &failures[..2]);
+        assert!(failures.iter().all(|result| result["status"] != 503), "{change} refused {failures:?}");
     }
 }
 
@@ -140,7 +141,7 @@ fn an_update_a_restart_and_a_crash_fail_only_requests_in_flight() {
         .with("--resolve", &format!("{HOST_NAME}:443:{ip}"));
     eventually("the app responds", || (list.send().status == 200).then_some(()));
     let metrics = site.api(&server, "/metrics");
-    let unsent_before = UNSENT_CAUSES.map(|cause| count_failures(&metrics, cause));
+    let unreachable_before = count_failures(&metrics, "unreachable");
 
     let mut node = pdeathsig_command("node");
     node.arg(script("js/guests.js")).args([&ip.to_string(), HOST_NAME]);
@@ -161,5 +162,13 @@ fn an_update_a_restart_and_a_crash_fail_only_requests_in_flight() {
 
     assert_each_post_is_stored_once(&guests.events, &entries(&list));
     assert!(count_failures(&metrics, "connection_broken") > 0, "{}", metrics.send().text);
-    assert_eq!(UNSENT_CAUSES.map(|cause| count_failures(&metrics, cause)), unsent_before);
+
+    // Only a GET in flight may fail at the closed port: the ingress repeats it once when its connection breaks.
+    let is_get = |result: &Value| result["client"] == "get-1" || result["client"] == "get-2";
+    let failed_gets = guests.events.iter().filter(|result| is_get(result) && !is_success(result)).count();
+    let unreachable = count_failures(&metrics, "unreachable") - unreachable_before;
+    assert!(
+        unreachable <= failed_gets,
+        "{unreachable} requests found the port closed, {failed_gets} GETs failed"
+    );
 }
