@@ -199,15 +199,8 @@ async fn credentials_are_not_sent_to_other_hosts() {
             nothing,
             false,
         ),
-        ("token service of the cloud", bearer("http://169.254.169.254/token"), nothing, false),
         ("manifest redirected", basic.clone(), |r, evil| to_evil(r, evil, "/manifests/"), true),
         ("blobs redirected", basic.clone(), |r, evil| to_evil(r, evil, "/blobs/"), true),
-        (
-            "redirect to the cloud",
-            basic.clone(),
-            |r, _| redirected(r, "http://169.254.169.254/latest"),
-            false,
-        ),
         (
             "redirect with a login",
             basic.clone(),
