@@ -137,9 +137,11 @@ impl Claims {
                          requests for it",
                         current.claimant.app.name, owner.claimant.app.name
                     );
+                    let address = if matches!(place, Place::Path(..)) { "host name" } else { "port" };
+                    let cure = format!("give it another {address} in its labels, and deploy it again");
                     let remedy = match &current.claimant.stop_command {
-                        Some(command) => format!("change its labels, or pass the route on with `{command}`"),
-                        None => "change its labels".to_owned(),
+                        Some(command) => format!("{cure}; only if it is meant to take over, run `{command}`"),
+                        None => cure,
                     };
                     self.conflicts.push(owner.claimant.app.problem(
                         ProblemKind::RouteConflict,

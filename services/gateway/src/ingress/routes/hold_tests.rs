@@ -64,7 +64,8 @@ fn stack_keeps_its_route_until_it_is_stopped() {
     cluster.restart_gateway();
     assert_eq!(cluster.found(URL), "/prod/web ");
     let problems = format!("{:?}", cluster.builder.problems);
-    assert!(problems.contains("`tepui compose -p prod stop web`"), "{problems}");
+    let (cure, _) = problems.split_once("`tepui compose -p prod stop web`").unwrap();
+    assert!(cure.contains("another host name"), "{problems}");
 
     cluster.want("/preview/web");
     assert_eq!(cluster.found(URL), "/preview/web 2000");
