@@ -131,6 +131,14 @@ fn a_job_older_than_its_policy_is_a_problem_until_submitted_again() {
 
     let [problem] = as_member(&chronos, |anna| anna.policy_problems()).try_into().unwrap();
     assert_eq!(problem.path.as_deref(), Some("/shop/report"));
+    assert!(problem.remedy.contains("obeys the rule no-image"), "{problem}");
+
+    let container = json!({"image": "tools", "network": "BRIDGE"});
+    chronos.put(
+        "report",
+        json!({"group": "/shop", "schedule": "@daily", "labels": labels, "container": container}),
+    );
+    let [problem] = as_member(&chronos, |anna| anna.policy_problems()).try_into().unwrap();
     assert!(problem.remedy.contains("`tepui apply`"), "{problem}");
 
     submit(&mut chronos, &with_container(json!({"image": "tools"}))).unwrap();
