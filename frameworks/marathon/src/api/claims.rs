@@ -150,7 +150,8 @@ pub(super) fn warnings_by_app<'a>(view: &View, apps: &'a [PathId]) -> BTreeMap<&
             let (id, _) = claimants.get(claim)?.iter().find(is_rival)?;
             let effect = match claim.kind() {
                 Kind::Service => "requests go to either app",
-                _ => "only the app with the larger weight, or else the older one, gets the traffic",
+                _ => "only the app with the larger weight, or else the older one, gets the traffic; if that app is stopped or \
+                      removed, the other one gets it",
             };
             let conflict = format!("{claim}: {effect}");
             Some((*id, RouteWarning::Rival { app: id.to_string(), rival: other.to_string(), conflict }))
