@@ -2,7 +2,7 @@
 //!
 //! Requests wait only during the first part of their app's outage, so a broken app delays its clients once. With 20
 //! seconds, an app that crashes at 12:00:00 keeps a request of 12:00:15 waiting for up to 5 seconds. From 12:00:20 its
-//! requests fail at once, until it has answered one.
+//! requests fail at once, until it has answered one, or has run for a while without a request that failed to reach it.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,6 +21,8 @@ const MAX_REQUESTS: usize = 4096;
 /// HTTP/2 buffers up to 2 MiB of each.
 pub(super) const MAX_UPLOADS: usize = 100;
 pub(super) const SMALL_BODY: u64 = 64 << 10;
+/// An app that has had an instance for this long, and missed no request, has recovered even if nobody has visited it.
+const QUIET_RECOVERY: Duration = Duration::from_secs(20);
 /// Pause between two attempts to connect to an instance.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -38,6 +40,8 @@ struct Start {
     time: Instant,
     /// Whether a request has met the outage.
     is_noticed: bool,
+    /// Since when the app has had an instance, and missed no request.
+    quiet_since: Option<Instant>,
 }
 
 impl Default for Outage {
@@ -55,10 +59,14 @@ impl Outage {
     pub(super) fn observe_instances(&self, count: usize, now: Instant) {
         let mut start = lock(&self.start);
         if count == 0 {
-            start.get_or_insert(Start { time: now, is_noticed: false });
+            start.take_if(|start| start.quiet_since.is_some_and(|since| now >= since + QUIET_RECOVERY));
+            start.get_or_insert(Start { time: now, is_noticed: false, quiet_since: None }).quiet_since = None;
         } else {
             // An app without visitors sends no response that would end it before its next update.
             start.take_if(|start| !start.is_noticed);
+            if let Some(start) = &mut *start {
+                start.quiet_since.get_or_insert(now);
+            }
         }
         self.has_begun.store(start.is_some(), Ordering::Relaxed);
     }
@@ -67,12 +75,13 @@ impl Outage {
     pub(super) fn begin(&self, now: Instant) -> Instant {
         let mut start = lock(&self.start);
         let time = start.map_or(now, |start| start.time);
-        *start = Some(Start { time, is_noticed: true });
+        let has_instances = start.is_none_or(|start| start.quiet_since.is_some());
+        *start = Some(Start { time, is_noticed: true, quiet_since: has_instances.then_some(now) });
         self.has_begun.store(true, Ordering::Relaxed);
         time
     }
 
-    /// Records a response of the app.
+    /// Records a response of the app, or that its user has started it after a stop.
     pub(super) fn end(&self) {
         if self.has_begun.load(Ordering::Relaxed) {
             let mut start = lock(&self.start);
@@ -173,14 +182,17 @@ mod tests {
         use Event::{Instances, Request, Response};
 
         // The events before a request at second 100, and the seconds for which that may wait.
-        let cases: [(Events<'_>, Option<u64>); 9] = [
+        let cases: [(Events<'_>, Option<u64>); 12] = [
             (&[], Some(20)),
             (&[(95, Instances(0))], Some(15)),
             (&[(85, Instances(0)), (95, Instances(0))], Some(5)),
             (&[(80, Instances(0))], None),
             (&[(90, Request), (95, Instances(0))], Some(10)),
             (&[(0, Instances(0)), (1, Request), (99, Instances(1))], None),
-            (&[(0, Instances(0)), (1, Request), (50, Instances(1)), (95, Instances(0))], None),
+            (&[(0, Instances(0)), (1, Request), (80, Instances(1)), (95, Instances(0))], None),
+            (&[(0, Instances(0)), (1, Request), (50, Instances(1)), (95, Instances(0))], Some(15)),
+            (&[(0, Instances(1)), (1, Request), (95, Instances(0))], Some(15)),
+            (&[(0, Instances(1)), (1, Request), (90, Request), (95, Instances(0))], None),
             (&[(0, Instances(0)), (1, Request), (5, Instances(1)), (6, Response)], Some(20)),
             (&[(0, Instances(0)), (5, Instances(1)), (95, Instances(0))], Some(15)),
         ];

@@ -157,7 +157,11 @@ impl TableBuilder {
         self.apps.retain(|id, app| {
             if tasks.contains_key(id) {
                 app.last_seen = now;
-                app.absent_since = None;
+                let was_absent = app.absent_since.take().is_some();
+                // A service holds its routes unless it is stopped, and the time of a stop is no outage.
+                if was_absent && app.workload.stack.is_some() && app.holders.is_empty() {
+                    app.outage.end();
+                }
             } else if app.absent_since.is_none() {
                 app.absent_since = Some(now);
             }

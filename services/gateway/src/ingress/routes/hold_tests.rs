@@ -148,3 +148,23 @@ fn deployment_group_is_counted_under_its_oldest_service() {
     let route = cluster.table.find(true, "shop.example", "/").unwrap();
     assert_eq!(route.workload.path.as_deref(), Some("/prod/web"));
 }
+
+#[test]
+fn a_stop_ends_an_outage_and_a_crash_loop_does_not() {
+    for is_stopped in [false, true] {
+        let mut cluster = Cluster::with_preview();
+        cluster.update("prod", Killed, None);
+        let outage = cluster.route(true, URL).unwrap().outage.clone();
+        let began = outage.begin(cluster.now);
+        if is_stopped {
+            cluster.want("/preview/web");
+        }
+
+        cluster.now += Duration::from_secs(60);
+        cluster.want("/prod/web /preview/web");
+        cluster.add("again", service("/prod/web", 1000, &[]));
+
+        let expected = if is_stopped { cluster.now } else { began };
+        assert_eq!(cluster.route(true, URL).unwrap().outage.begin(cluster.now), expected, "{is_stopped}");
+    }
+}

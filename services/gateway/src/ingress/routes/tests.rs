@@ -70,7 +70,7 @@ impl Cluster {
         }
     }
 
-    fn route(&self, is_encrypted: bool, url: &str) -> Option<&Arc<Route>> {
+    pub(super) fn route(&self, is_encrypted: bool, url: &str) -> Option<&Arc<Route>> {
         let (host, path) = url.split_at(url.find('/').unwrap());
         self.table.find(is_encrypted, host, path)
     }
