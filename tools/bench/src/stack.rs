@@ -47,7 +47,7 @@ const STEPS: [Step; 4] = [
         edit: "2",
         limits: Some(Limits { aim: 0.27, bound: 0.5 }),
     },
-    Step { name: "down", arguments: &["down"], edit: "2", limits: Some(Limits { aim: 0.18, bound: 0.35 }) },
+    Step { name: "down", arguments: &["down"], edit: "2", limits: Some(Limits { aim: 0.15, bound: 0.35 }) },
 ];
 
 pub fn run(figures: &mut Figures) -> Result<()> {
