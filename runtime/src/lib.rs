@@ -84,6 +84,7 @@ pub use file_copy as copy;
 pub use host::{Host, Missing, ProbeError};
 pub use host_user::HostUser;
 pub use isolators::rlimits::check_rlimits;
+pub use isolators::seccomp::{Filter as SeccompFilter, Profile as SeccompProfile, ProfileError};
 pub use keeper::output_times::OUTPUT_TIMES;
 pub use keeper::supervise_main;
 #[doc(hidden)]

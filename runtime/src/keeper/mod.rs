@@ -159,9 +159,9 @@ fn run_container(
 /// Creates the container's cgroups, with limits and device filter in force before any process is in them.
 fn make_cgroups(request: &LaunchRequest) -> Result<Cgroups, Failure> {
     let (layout, root, spec) = (&request.layout, &request.outer_cgroup, &request.spec);
-    let cgroups =
-        Cgroups::create(layout, root, &spec.id, &spec.limits, &spec.isolation, &spec.device_edits.nodes)
-            .or_failure(Stage::Cgroup, "failed to create the container's cgroups")?;
+    let devices = [&spec.device_edits.nodes[..], &spec.common_devices].concat();
+    let cgroups = Cgroups::create(layout, root, &spec.id, &spec.limits, &spec.isolation, &devices)
+        .or_failure(Stage::Cgroup, "failed to create the container's cgroups")?;
 
     if spec.survives_oom_kills
         && let Err(error) = cgroups.disable_group_kill()

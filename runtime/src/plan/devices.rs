@@ -23,7 +23,7 @@ pub(super) fn check(spec: &ContainerSpec) -> Result<(), Failure> {
 }
 
 /// Why a device node can't be at `path`, if it can't.
-fn misplaced_node(spec: &ContainerSpec, path: &Path) -> Option<&'static str> {
+pub(crate) fn misplaced_node(spec: &ContainerSpec, path: &Path) -> Option<&'static str> {
     // Docker takes devices beside a volume with all of the host's `/dev`, and allows access to them there.
     let mut volumes = spec.volumes.iter().filter(|volume| volume.target != Path::new("/dev"));
     if !lies_in(path, Path::new("/dev")) {

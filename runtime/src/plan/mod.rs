@@ -9,6 +9,7 @@ mod oci;
 mod volumes;
 
 pub(crate) use check::{check, check_cwd};
+pub(crate) use devices::misplaced_node;
 pub(crate) use oci::{ROOTFS, oci_spec};
 
 /// Used when the environment has no PATH.

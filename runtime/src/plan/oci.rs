@@ -1,5 +1,5 @@
 //! The OCI runtime spec from which libcontainer creates a container.
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use oci_spec::runtime::{Linux, LinuxDevice, LinuxNamespace, LinuxNamespaceType, Mount, Process, Root, Spec};
 
@@ -9,12 +9,14 @@ use crate::spec::ContainerSpec;
 /// The root filesystem in a bundle.
 pub(crate) const ROOTFS: &str = "/rootfs";
 
-/// Plans the container. `binds` are mounted in their order, on top of the standard filesystems.
+/// Plans the container. `binds` are mounted in their order, on top of the standard filesystems. `pid_namespace` is
+/// that of another container, if it joins one.
 pub(crate) fn oci_spec(
     spec: &ContainerSpec,
     runtime_dir: &Path,
     binds: Vec<Mount>,
     devices: Vec<LinuxDevice>,
+    pid_namespace: Option<PathBuf>,
 ) -> Spec {
     let mut root = Root::default();
     root.set_path(ROOTFS.into()).set_readonly(Some(spec.read_only_rootfs));
@@ -25,7 +27,7 @@ pub(crate) fn oci_spec(
     let (masked, read_only) = filesystem::protected(spec, runtime_dir);
     let mut linux = Linux::default();
     linux
-        .set_namespaces(Some(namespaces(spec)))
+        .set_namespaces(Some(namespaces(spec, pid_namespace)))
         .set_devices(Some(devices))
         .set_masked_paths(Some(masked))
         .set_readonly_paths(Some(read_only))
@@ -44,12 +46,13 @@ pub(crate) fn oci_spec(
 }
 
 /// The others are inherited from the builder, which needs them for the network and the sysctls.
-fn namespaces(spec: &ContainerSpec) -> Vec<LinuxNamespace> {
-    let mut kinds = vec![LinuxNamespaceType::Mount];
+fn namespaces(spec: &ContainerSpec, pid_namespace: Option<PathBuf>) -> Vec<LinuxNamespace> {
+    let namespace = |kind, path| LinuxNamespace::default().set_typ(kind).set_path(path).clone();
+    let mut namespaces = vec![namespace(LinuxNamespaceType::Mount, None)];
     if spec.isolation.pid {
-        kinds.push(LinuxNamespaceType::Pid);
+        namespaces.push(namespace(LinuxNamespaceType::Pid, pid_namespace));
     }
-    kinds.into_iter().map(|kind| LinuxNamespace::default().set_typ(kind).clone()).collect()
+    namespaces
 }
 
 /// A process that stays root: it drops its privileges later, in the same way as commands that join.

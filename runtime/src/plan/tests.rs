@@ -19,7 +19,7 @@ fn spec() -> ContainerSpec {
 }
 
 fn planned(spec: &ContainerSpec) -> Spec {
-    oci_spec(spec, Path::new("/run/tepui"), Vec::new(), Vec::new())
+    oci_spec(spec, Path::new("/run/tepui"), Vec::new(), Vec::new(), None)
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! and makes namespaces, connects the network, checks the image, and mounts it with its volumes in a [`Bundle`]. The
 //! mounts are made in a private namespace, so none of them is left on the host when the builder exits.
 use std::fs::File;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
@@ -89,7 +89,7 @@ impl Builder<'_> {
         let shared = parents::join(&Linux, &parents)?;
         let joined = parents::kinds(&parents) | join_prepared(&spec.isolation.network)?;
         let users = make_namespaces(spec, joined)?.map(|users| &*Box::leak(Box::new(users)));
-        drop(parents);
+        let pid_namespace = parents::into_pid_namespace(parents);
 
         let scratch = ScratchDirs::new(Path::new(CGROUPS));
         let (bundle, identity, volumes) = self.mount(&scratch, users, shared)?;
@@ -111,7 +111,8 @@ impl Builder<'_> {
             identity,
         };
         let devices = devices::all(spec, volumes.devices)?;
-        let oci = plan::oci_spec(spec, &config.runtime_dir, bundle.binds.clone(), devices);
+        let pids = pid_namespace.as_ref().map(|file| format!("/proc/self/fd/{}", file.as_raw_fd()).into());
+        let oci = plan::oci_spec(spec, &config.runtime_dir, bundle.binds.clone(), devices, pids);
         let drivers_in_dev = drivers::open_for_dev(spec)?;
         let log = File::open(config.directory(&spec.id).join(ContainerDir::LOG));
         let log = log.or_failure(Stage::Build, "can't open the keeper's log")?;

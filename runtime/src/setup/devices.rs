@@ -11,6 +11,7 @@ use rustix::fs::{FileType, Mode, major, minor};
 use crate::isolators::filesystem::CONTAINER_ENTRIES;
 use crate::isolators::lies_in;
 use crate::outcome::{Failure, OrFailure, Stage};
+use crate::plan::misplaced_node;
 use crate::spec::{ContainerSpec, Device};
 
 /// Major and minor number of `/dev/null`.
@@ -98,14 +99,21 @@ fn collect(directory: &Path, container_path: &Path, devices: &mut Vec<DeviceNode
     Ok(())
 }
 
-/// All nodes of a container: those that replace default ones, the requested ones, the host's if it may see them, and the
-/// default ones.
+/// All nodes of a container: those that replace default ones, the requested ones, the common ones, the host's if it may
+/// see them, and the default ones.
 pub(super) fn all(spec: &ContainerSpec, of_volumes: Vec<DeviceNode>) -> Result<Vec<LinuxDevice>, Failure> {
     let mut nodes = of_volumes;
     nodes.extend(spec.device_edits.nodes.iter().map(DeviceNode::from));
     if nodes.iter().any(|node| node.path == Path::new("/dev/null") && !node.is_null()) {
         let message = "no other device can replace /dev/null; mount the volume elsewhere";
         return Err(Failure::refused(Stage::Rootfs, message));
+    }
+
+    for device in &spec.common_devices {
+        let is_taken = is_default(&device.path) || nodes.iter().any(|node| node.path == device.path);
+        if !is_taken && misplaced_node(spec, &device.path).is_none() {
+            nodes.push(device.into());
+        }
     }
 
     if spec.exposes_host {

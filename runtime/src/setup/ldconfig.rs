@@ -114,7 +114,7 @@ fn execute(
     caps::set(None, CapSet::Effective, &kept)
         .and_then(|()| caps::set(None, CapSet::Permitted, &kept))
         .map_err(io::Error::other)?;
-    if spec.isolation.seccomp {
+    if spec.isolation.seccomp || spec.seccomp_profile.is_some() {
         Filter::of(&Capability::defaults()).load()?;
     }
 

@@ -1,4 +1,4 @@
-//! Parents: running containers whose network or IPC a new container uses.
+//! Parents: running containers whose network, IPC or pid namespace a new container uses.
 //!
 //! A parent can end at any moment, and other processes can then get its pids. So the keeper opens the parent's first
 //! process as a descriptor, and verifies afterwards which process that is. The builder joins through the descriptor: if
@@ -27,16 +27,22 @@ use crate::plan;
 use crate::spec::{ContainerId, ContainerSpec, Network};
 
 /// Kinds of namespaces that containers can share, with their names in `/proc`.
-const KINDS: [(CloneFlags, &str); 3] =
-    [(CloneFlags::CLONE_NEWNET, "net"), (CloneFlags::CLONE_NEWUTS, "uts"), (CloneFlags::CLONE_NEWIPC, "ipc")];
+const KINDS: [(CloneFlags, &str); 4] = [
+    (CloneFlags::CLONE_NEWNET, "net"),
+    (CloneFlags::CLONE_NEWUTS, "uts"),
+    (CloneFlags::CLONE_NEWIPC, "ipc"),
+    (CloneFlags::CLONE_NEWPID, "pid"),
+];
 
 /// A container some of whose namespaces a new one joins.
 pub(crate) struct Parent {
     container: ContainerId,
     /// Its first process.
     process: OwnedFd,
-    /// The kinds of namespaces to join.
+    /// The kinds of namespaces that the builder joins.
     kinds: CloneFlags,
+    /// Its pid namespace, if that is shared. Only the first process enters it: the builder's helpers belong to the host.
+    pids: Option<File>,
     /// It may have a `/dev/shm` of its own without an IPC namespace.
     gives_shm: bool,
 }
@@ -50,7 +56,7 @@ pub(super) struct SharedMounts {
     pub files: Vec<(&'static str, OwnedFd)>,
 }
 
-/// Opens the parents of a new container. If a parent itself uses the host's network or IPC, the spec is changed to use
+/// Opens the parents of a new container. If a parent itself uses a namespace of the host, the spec is changed to use
 /// that as well.
 pub(crate) fn open(request: &mut LaunchRequest) -> Result<Vec<Parent>, Failure> {
     let LaunchRequest { config, parents, spec, .. } = request;
@@ -58,7 +64,7 @@ pub(crate) fn open(request: &mut LaunchRequest) -> Result<Vec<Parent>, Failure> 
     for first in parents.iter() {
         let what = format_args!("can't use the network or IPC of {} (has it exited?)", first.container);
         let parent = Parent::open(first, config, spec).or_failure(Stage::Prepare, what)?;
-        if !parent.kinds.is_empty() || parent.gives_shm {
+        if !parent.kinds.is_empty() || parent.gives_shm || parent.pids.is_some() {
             opened.push(parent);
         }
     }
@@ -88,11 +94,17 @@ pub(super) fn kinds(parents: &[Parent]) -> CloneFlags {
     parents.iter().map(|parent| parent.kinds).collect()
 }
 
+/// Closes the parents, except for the pid namespace that one of them may provide.
+pub(super) fn into_pid_namespace(parents: Vec<Parent>) -> Option<File> {
+    parents.into_iter().find_map(|parent| parent.pids)
+}
+
 impl Parent {
     fn open(first: &FirstProcess, config: &RuntimeConfig, spec: &mut ContainerSpec) -> io::Result<Self> {
         let pid = Pid::from_raw(first.pid).ok_or(Errno::SRCH)?;
         let process = pidfd_open(pid, PidfdFlags::empty())?;
         let isolated = own_namespaces(first.pid)?;
+        let pids = File::open(format!("/proc/{}/ns/pid", first.pid))?;
         // Verify the pid after opening the pidfd: until then it could have been reused.
         if !is_first_process(first, config)? {
             return Err(Errno::SRCH.into());
@@ -100,7 +112,9 @@ impl Parent {
 
         let gives_shm = spec.shares_ipc_with.as_ref() == Some(&first.container);
         let kinds = choose(spec, &first.container, isolated);
-        Ok(Self { container: first.container.clone(), process, kinds, gives_shm })
+        let pids = kinds.contains(CloneFlags::CLONE_NEWPID).then_some(pids);
+        let kinds = kinds - CloneFlags::CLONE_NEWPID;
+        Ok(Self { container: first.container.clone(), process, kinds, pids, gives_shm })
     }
 
     /// Joins the parent's namespaces. Its mount namespace is entered only to copy the shared mounts, and then left again.
@@ -175,6 +189,10 @@ fn choose(spec: &mut ContainerSpec, parent: &ContainerId, isolated: CloneFlags) 
         if !spec.isolation.ipc {
             spec.shares_ipc_with = None;
         }
+    }
+    if spec.shares_pids_with.as_ref() == Some(parent) {
+        kinds.insert(CloneFlags::CLONE_NEWPID);
+        spec.isolation.pid = isolated.contains(CloneFlags::CLONE_NEWPID);
     }
     kinds & isolated
 }

@@ -5,7 +5,7 @@
 //! 1. sets up standard input and output;
 //! 2. applies the seccomp filter, user and capabilities ([`privileges`]), and enters the working directory;
 //! 3. checks the program, and opens the terminal;
-//! 4. sets the rlimits and executes the small init with the command.
+//! 4. sets the rlimits, loads the seccomp profile, and executes the small init with the command.
 use std::convert::Infallible;
 use std::ffi::CString;
 use std::fs::File;
@@ -21,7 +21,8 @@ use nix::unistd::execve;
 use rustix::fs::{Access, access};
 use rustix::process::DumpableBehavior;
 
-use super::{handshake, privileges, program, terminal};
+use super::privileges::{self, Filters};
+use super::{handshake, program, terminal};
 use crate::cgroups::Cgroups;
 use crate::init::{self, InitReport};
 use crate::isolators::rlimits::{self, ParsedRlimit};
@@ -150,7 +151,7 @@ impl ContainerProcess {
             replace_stdio(&std::mem::take(files)).or_failure(Stage::Build, STDIO_FAILED)?;
         }
 
-        privileges::become_user(spec, &self.identity)?;
+        privileges::become_user(spec, &self.identity, self.filters(spec))?;
         // runc enters the directory before it drops capabilities. Among the host's files that would open closed ones.
         if spec.rootfs.is_image() {
             self.enter_dir()?;
@@ -161,7 +162,14 @@ impl ContainerProcess {
         }
 
         self.finish_setup()?;
-        self.execute()
+        self.execute(spec)
+    }
+
+    fn filters<'a>(&self, spec: &'a ContainerSpec) -> Filters<'a> {
+        match self.action {
+            Action::Execute { .. } | Action::Wait { .. } => Filters::of_command(spec),
+            Action::Call(..) => Filters::of_function(spec),
+        }
     }
 
     /// The last steps that can be refused with a reason. The process has the command's user and capabilities.
@@ -180,15 +188,23 @@ impl ContainerProcess {
     }
 
     /// Executes the command. Errors go to the keeper as reports of the init.
-    fn execute(&self) -> ! {
-        // The rlimits come last, as a low one could hinder every other step.
-        let report = match self.announce().and_then(|()| rlimits::set(&self.limits)) {
+    fn execute(&self, spec: &ContainerSpec) -> ! {
+        let report = match self.announce().and_then(|()| self.restrict(spec)) {
             Ok(()) => self.action.start(self.reports),
             Err(error) => broken(&error),
         };
         // An error means that the keeper is gone.
         let _ = rustix::io::write(self.reports, &report.encode());
         linux::exit_immediately(1)
+    }
+
+    /// Applies the restrictions that could hinder every other step.
+    fn restrict(&self, spec: &ContainerSpec) -> io::Result<()> {
+        rlimits::set(&self.limits)?;
+        if spec.isolation.no_new_privileges {
+            self.filters(spec).load_profile()?;
+        }
+        Ok(())
     }
 
     fn announce(&self) -> io::Result<()> {

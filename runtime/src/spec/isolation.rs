@@ -60,9 +60,9 @@ pub struct Isolation {
     pub cgroup: bool,
     /// The host's network, none, one of its own, or another container's.
     pub network: Network,
-    /// The default seccomp profile.
+    /// The built-in seccomp filter.
     pub seccomp: bool,
-    /// That profile allows socketcall(2), and with it sockets of every family.
+    /// That filter allows socketcall(2), and with it sockets of every family.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub socketcall: bool,
     /// Capabilities cut down to [`ContainerSpec::capabilities`](crate::ContainerSpec::capabilities).

@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::checks::{Check, HealthCheck};
+use crate::isolators::seccomp::Filter;
 
 mod capability;
 mod devices;
@@ -152,6 +153,9 @@ pub struct ContainerSpec {
     /// Devices of the host, in addition to the default ones.
     #[serde(default, skip_serializing_if = "DeviceEdits::is_empty")]
     pub device_edits: DeviceEdits,
+    /// Devices that the caller gives to all its containers. Each gets a node unless the container has something else there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub common_devices: Vec<Device>,
     /// Directories of an image that are created when missing.
     #[serde(default, rename = "folders")]
     pub directories: Vec<PathBuf>,
@@ -186,6 +190,13 @@ pub struct ContainerSpec {
     /// CPU, memory, number of processes.
     pub limits: Limits,
     pub isolation: Isolation,
+    /// The filter of a [`crate::SeccompProfile`]. It applies beside the built-in one if `isolation` has that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seccomp_profile: Option<Filter>,
+    /// Its processes are in the pid namespace of this container of the same runtime, whatever `isolation` says. If that uses
+    /// the host's, this one does as well.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shares_pids_with: Option<ContainerId>,
     /// The System V IPC, POSIX queues and `/dev/shm` are those of this container of the same runtime, whatever
     /// `isolation` says. If that uses the host's, this one does as well.
     #[serde(default)]
@@ -307,6 +318,7 @@ impl ContainerSpec {
             may_cover_system: false,
             has_dockerenv: false,
             device_edits: DeviceEdits::default(),
+            common_devices: Vec::new(),
             directories: Vec::new(),
             stdin: Stdin::Null,
             stdout: None,
@@ -320,6 +332,8 @@ impl ContainerSpec {
             survives_oom_kills: false,
             limits: Limits::default(),
             isolation: Isolation::default(),
+            seccomp_profile: None,
+            shares_pids_with: None,
             shares_ipc_with: None,
             shares_limits_with: None,
             user_namespace: None,
@@ -364,15 +378,20 @@ impl ContainerSpec {
     /// Whether its `/proc/1` is tepui's init.
     pub(crate) fn shows_init(&self) -> bool {
         let has_own_proc = self.volumes.iter().all(|volume| volume.target != Path::new("/proc"));
-        self.isolation.pid && !self.own_init && has_own_proc
+        self.has_own_pids() && !self.own_init && has_own_proc
     }
 
-    /// The containers whose network or IPC this one uses.
+    /// Whether its first process is PID 1 of a new namespace.
+    #[must_use]
+    pub fn has_own_pids(&self) -> bool {
+        self.isolation.pid && self.shares_pids_with.is_none()
+    }
+
+    /// The containers whose network, IPC or pid namespace this one uses, each once.
     pub(crate) fn parents(&self) -> impl Iterator<Item = &ContainerId> {
-        let network = self.isolation.network.parent();
-        // A container that provides both is listed once.
-        let ipc = self.shares_ipc_with.as_ref().filter(|ipc| Some(*ipc) != network);
-        network.into_iter().chain(ipc)
+        let parents =
+            [self.isolation.network.parent(), self.shares_ipc_with.as_ref(), self.shares_pids_with.as_ref()];
+        BTreeSet::from_iter(parents.into_iter().flatten()).into_iter()
     }
 
     /// The health check and the other check, if they exist.

@@ -3,6 +3,7 @@ use std::fs;
 use std::net::TcpListener;
 use std::time::Duration;
 
+use runtime::protocol::Command;
 use runtime::{
     ContainerKind, ContainerSpec, Exit, KeeperHandle, LaunchError, Network, Rootfs, Volume, VolumeSource,
 };
@@ -339,4 +340,66 @@ fn a_parents_own_shared_memory_is_shared_without_an_ipc_namespace() {
     let script = "grep -c ' /dev/shm .*size=1024k' /proc/mounts";
     assert_eq!(output(&world, &child(&world, "child", &pod, script)), "1\n");
     world.kill(shared, Some(0));
+}
+
+/// A container that runs a script among the processes of another one.
+fn among(world: &World, id: &str, parent: &ContainerSpec, script: &str) -> ContainerSpec {
+    ContainerSpec { shares_pids_with: Some(parent.id.clone()), ..child(world, id, parent, script) }
+}
+
+/// Two containers in the pid namespace of a third one see and signal each other, and end independently.
+fn check_shared_pids(world: &World, user_namespace: Option<runtime::IdRange>) {
+    let in_namespace = |spec| ContainerSpec { user_namespace, ..spec };
+    let pod = in_namespace(parent(world, "pod"));
+    let shared = world.start(&pod);
+    let server = "trap 'echo signalled; exit 0' USR1; sleep 4242 & echo $$ >/dev/shm/server; wait";
+    let server = world.start(&in_namespace(among(world, "server", &pod, server)));
+    let wait = "until [ -s /dev/shm/server ]; do sleep 0.05; done";
+    let count = "cat /proc/[0-9]*/cmdline | tr '\\0' ' ' | grep -c 'echo [s]ignalled'";
+
+    let apart = in_namespace(child(world, "apart", &pod, &format!("{wait}; {count}; true")));
+    assert_eq!(output(world, &apart), "0\n");
+    let script = format!("{wait}; {count}; kill -USR1 $(cat /dev/shm/server)");
+    assert_eq!(output(world, &in_namespace(among(world, "client", &pod, &script))), "1\n");
+
+    assert_eq!(finish(world, server), "signalled\n");
+    eventually("only the parent's init is left", || world.processes().len() == 1);
+    world.kill(shared, None);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn containers_in_one_pid_namespace_see_each_other() {
+    check_shared_pids(&world(), None);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn containers_in_user_namespaces_can_share_a_pid_namespace() {
+    check_shared_pids(&mapping_world(), Some(IDS));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_container_in_a_shared_pid_namespace_is_stopped_gracefully_or_with_its_parent() {
+    let world = world();
+    let pod = parent(&world, "pod");
+    let mut shared = world.start(&pod);
+    let script = "trap 'exit 7' TERM; echo ready; while :; do sleep 0.05; done";
+    let mut keepers = ["first", "second"].map(|id| world.start(&among(&world, id, &pod, script)));
+    eventually("both run", || world.stdout("first") == "ready\n" && world.stdout("second") == "ready\n");
+    let stop = Command::Kill { grace_ms: Some(60_000), why: None };
+
+    keepers[0].send(&stop).unwrap();
+    assert_eq!(keepers[0].wait_exit().unwrap().status, Exit::Code(7));
+
+    shared.send(&stop).unwrap();
+    assert_eq!(shared.wait_exit().unwrap().status, Exit::Code(0));
+    assert_eq!(keepers[1].wait_exit().unwrap().status, Exit::Signal(libc::SIGKILL));
+
+    for mut keeper in keepers.into_iter().chain([shared]) {
+        while keeper.report().is_ok() {}
+        world.runtime.cleanup(keeper.id()).unwrap();
+    }
+    world.assert_gone();
 }

@@ -72,6 +72,7 @@ pub const TARGETS: &[Target] = &[
     target("files", 4 * KB, (32 * MB, 4000), targets::images::files),
     target("registry", 4 * KB, (MB, 400), targets::images::registry),
     target("accounts", 4 * KB, (MB, 400), targets::images::accounts),
+    target("seccomp", 8 * KB, (8 * MB, 4000), targets::flags::seccomp),
     target("resources", 2 * KB, (MB, 1000), targets::flags::resources),
     target("attributes", 2 * KB, (MB, 1000), targets::flags::attributes),
     target("agent_flags", 4 * KB, (2 * MB, 1000), targets::flags::agent),

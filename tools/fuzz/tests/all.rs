@@ -77,7 +77,7 @@ macro_rules! random_tests {
 
 random_tests!(
     json protobuf recordio keeper link libmesos envelope headers query paths reference manifest image_config
-    docker_config challenge tar archive unpack layer files registry accounts resources attributes
+    docker_config challenge tar archive unpack layer files registry accounts seccomp resources attributes
     agent_flags master_flags security ensemble master_registry spec outcome definition dns
     virtual_address job signature yaml
 );

@@ -1,4 +1,4 @@
-//! The default seccomp policy: which system calls a container may make.
+//! The built-in seccomp policy: which system calls a container may make. An operator's own is a [`Profile`].
 //!
 //! There are three verdicts. Calls that the tables of [`calls`] allow are executed. Calls that they deny (ways out of
 //! the container, and parts of the kernel that no container needs) return EPERM, so that a program reports "not
@@ -17,10 +17,14 @@ use crate::spec::Capability;
 mod architectures;
 mod calls;
 mod filter;
+mod profile;
+mod rules;
 #[cfg(test)]
 mod tests;
 
 pub use filter::Filter;
+pub use profile::{Profile, ProfileError};
+use rules::Decision;
 
 /// The flags of clone(2) that create a namespace: cgroup, mnt, uts, ipc, user, pid, net. (A new time namespace can only
 /// be requested by clone3 and unshare.)
@@ -49,6 +53,8 @@ enum SyscallAction {
     AllowKnownValues(Vec<u32>),
     /// Allowed if the lower half of the first argument has none of these bits, otherwise EPERM.
     DenyBits(u32),
+    /// What the rules of a profile say.
+    Custom(Decision),
 }
 
 /// The policy for a container with these bounding capabilities: a verdict by name; missing calls return ENOSYS.

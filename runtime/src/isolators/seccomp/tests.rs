@@ -241,44 +241,42 @@ mod x86 {
     }
 }
 
+/// A small interpreter of classic BPF.
+pub(super) fn run(filter: &Filter, architecture: u32, number: u32, arguments: [u64; 6]) -> u32 {
+    let mut word = 0u32;
+    let mut at = 0;
+    loop {
+        let instruction = filter.program()[at];
+        at += 1;
+        let mut go = |holds: bool| at += usize::from(if holds { instruction.jt } else { instruction.jf });
+        match instruction.code {
+            0x20 => {
+                word = match instruction.k {
+                    0 => number,
+                    4 => architecture,
+                    offset => (arguments[(offset as usize - 16) / 8] >> (offset % 8 * 8)) as u32,
+                }
+            }
+            0x54 => word &= instruction.k,
+            0x05 => at += instruction.k as usize,
+            0x15 => go(word == instruction.k),
+            0x25 => go(word > instruction.k),
+            0x45 => go(word & instruction.k != 0),
+            0x35 => go(word >= instruction.k),
+            0x06 => return instruction.k,
+            code => panic!("unknown operation {code:#x}"),
+        }
+    }
+}
+
 mod program {
     //! Interprets the program for every number and many arguments.
-
-    use libc::sock_filter;
 
     use super::*;
 
     const ALLOW: u32 = 0x7fff_0000;
     const EPERM: u32 = 0x0005_0001;
     const ENOSYS: u32 = 0x0005_0026;
-
-    /// A small interpreter of classic BPF.
-    fn run(program: &[sock_filter], architecture: u32, number: u32, argument: u64) -> u32 {
-        let mut word = 0u32;
-        let mut at = 0;
-        loop {
-            let instruction = program[at];
-            at += 1;
-            let mut go = |holds: bool| at += usize::from(if holds { instruction.jt } else { instruction.jf });
-            match instruction.code {
-                0x20 => {
-                    word = match instruction.k {
-                        0 => number,
-                        4 => architecture,
-                        16 => argument as u32,
-                        20 => (argument >> 32) as u32,
-                        offset => panic!("reads {offset}"),
-                    }
-                }
-                0x05 => at += instruction.k as usize,
-                0x15 => go(word == instruction.k),
-                0x45 => go(word & instruction.k != 0),
-                0x35 => go(word >= instruction.k),
-                0x06 => return instruction.k,
-                code => panic!("unknown operation {code:#x}"),
-            }
-        }
-    }
 
     fn expected(verdict: Option<&SyscallAction>, argument: u64) -> u32 {
         let is_among = |values: &[u32]| values.iter().any(|value| u64::from(*value) == argument);
@@ -292,6 +290,7 @@ mod program {
             Some(SyscallAction::DenyBits(bits)) if argument & u64::from(*bits) == 0 => ALLOW,
             Some(SyscallAction::Deny | SyscallAction::AllowValues(_) | SyscallAction::DenyBits(_)) => EPERM,
             None | Some(SyscallAction::AllowKnownValues(_)) => ENOSYS,
+            Some(SyscallAction::Custom(_)) => panic!("the built-in policy has no such verdict"),
         }
     }
 
@@ -319,7 +318,7 @@ mod program {
                     let name = names.get(&number);
                     let verdict = name.and_then(|name| verdicts.get(name));
                     for argument in arguments() {
-                        let got = run(filter.program(), audit, number, argument);
+                        let got = run(&filter, audit, number, [argument, 0, 0, 0, 0, 0]);
                         assert_eq!(
                             got,
                             expected(verdict, argument),
@@ -335,7 +334,7 @@ mod program {
     fn foreign_architecture_syscall_kills_the_process() {
         let filter = Filter::new(&Capability::defaults());
         for architecture in [0, 0xc000_003d, 0x8000_0016, u32::MAX] {
-            assert_eq!(run(filter.program(), architecture, 39, 0), 0x8000_0000);
+            assert_eq!(run(&filter, architecture, 39, [0; 6]), 0x8000_0000);
         }
     }
 
@@ -344,13 +343,7 @@ mod program {
         let filter = Filter::new(&Capability::defaults());
         let program = filter.program();
         assert!(program.len() < 350, "{} instructions", program.len());
-        for (at, instruction) in program.iter().enumerate() {
-            let furthest = match instruction.code {
-                0x05 => instruction.k as usize,
-                _ => usize::from(instruction.jt.max(instruction.jf)),
-            };
-            assert!(at + 1 + furthest < program.len() || instruction.code == 0x06, "{at}");
-        }
+        assert!(filter.has_valid_jumps());
     }
 }
 

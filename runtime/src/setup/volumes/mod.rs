@@ -225,8 +225,10 @@ impl VolumeMounter<'_> {
             }
 
             if !self.spec.exposes_host {
-                // The device filter decides which nodes of the host's `/dev` can be opened.
-                let forbidden = if target == Path::new("/dev") { NOSUID } else { NODEV | NOSUID };
+                // The device filter decides which nodes of the host's `/dev` can be opened, and how a common device can.
+                let is_device = self.spec.common_devices.iter().any(|device| device.path == *path);
+                let forbidden =
+                    if is_device || target == Path::new("/dev") { NOSUID } else { NODEV | NOSUID };
                 self.mounts.restrict(mount.as_fd(), forbidden).map_err(failed)?;
             }
             // The kernel's own filesystems can't be idmapped.

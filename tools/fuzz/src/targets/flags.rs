@@ -90,3 +90,10 @@ pub(crate) fn master(data: &[u8]) {
         assert!(!error.why.is_empty());
     }
 }
+
+/// A seccomp profile. It is refused with a reason, or compiles to a program that the kernel would accept.
+pub(crate) fn seccomp(data: &[u8]) {
+    if let Ok(json) = marathon::api::schema::read_body(data) {
+        runtime::fuzzing::seccomp_profile(json);
+    }
+}
