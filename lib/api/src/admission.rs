@@ -25,6 +25,11 @@ pub struct Needs {
     pub privileged: bool,
     /// Options of `docker run`.
     pub parameters: Vec<(String, String)>,
+    /// The seccomp profile of its `linuxInfo`, or whether that asks for none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub seccomp_profile: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_unconfined: bool,
     pub host_paths: Vec<String>,
     /// The targets of its mounts at `/dev`, and in `/sys` or `/proc`.
     pub system_mounts: Vec<PathBuf>,
@@ -47,7 +52,10 @@ impl Needs {
     pub fn of_privileges(definition: &Definition) -> Needs {
         let docker = definition.app().and_then(|app| app.docker());
         let parameters = definition.parameters().iter();
+        let seccomp = definition.container().and_then(|container| container.linux_info.get()?.seccomp.get());
         Needs {
+            seccomp_profile: seccomp.and_then(|seccomp| seccomp.profile_name.get().cloned()),
+            is_unconfined: seccomp.is_some_and(|seccomp| seccomp.unconfined.get() == Some(&true)),
             path: definition.path().to_string(),
             image: definition.image().to_owned(),
             is_docker: definition.is_docker(),

@@ -13,7 +13,7 @@ pub enum SyntaxError {
 
 /// Reads the first JSON value of a body, in UTF-8 or UTF-16. The error has the position and a probable cause.
 pub fn read_body(bytes: &[u8]) -> Result<Value, SyntaxError> {
-    let text = decode(bytes)?;
+    let text = decode_text(bytes)?;
     if text.trim().is_empty() {
         return Err(SyntaxError::Empty);
     }
@@ -32,13 +32,13 @@ pub fn read_body(bytes: &[u8]) -> Result<Value, SyntaxError> {
 
 /// Reads all JSON values of a file, one after another, in UTF-8 or UTF-16. Errors are those of [`read_body`].
 pub fn read_values(bytes: &[u8]) -> Result<Vec<Value>, SyntaxError> {
-    let text = decode(bytes)?;
+    let text = decode_text(bytes)?;
     let values = Deserializer::from_str(&text).into_iter::<Value>();
     values.collect::<Result<_, _>>().map_err(|error| explain(&text, &error))
 }
 
 /// Decodes UTF-8 or UTF-16, and drops a byte order mark.
-fn decode(bytes: &[u8]) -> Result<String, SyntaxError> {
+pub fn decode_text(bytes: &[u8]) -> Result<String, SyntaxError> {
     match bytes {
         [0xFF, 0xFE, rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xFE, 0xFF, rest @ ..] => utf16(rest, u16::from_be_bytes),

@@ -11,7 +11,7 @@ use wire::v1::network_info::{IpAddress, PortMapping, Protocol};
 
 use super::environment::{Port, ports};
 use crate::logic::spec::{
-    BRIDGE_NAME, ContainerType, IP_ADDRESS, Network, NetworkMode, Spec, Volume, exposes,
+    BRIDGE_NAME, ContainerType, IP_ADDRESS, LinuxInfo, Network, NetworkMode, Spec, Volume, exposes,
 };
 use crate::logic::{Launch, PortRequest};
 
@@ -37,7 +37,11 @@ pub(super) fn container(
     });
     let pull = container.docker.as_ref().is_some_and(|docker| docker.force_pull_image);
     let volumes = container.volumes.iter().filter_map(|volume| volume_to_wire(spec, volume, pull)).collect();
-    Some(container_info(docker, volumes, networks(launch, container.r#type, ports)))
+    let linux_info = container.linux_info.as_ref().map(LinuxInfo::to_wire);
+    Some(v1::ContainerInfo {
+        linux_info,
+        ..container_info(docker, volumes, networks(launch, container.r#type, ports))
+    })
 }
 
 /// Gives a replica of a Compose service its own volumes, and its own host name unless the file sets one.

@@ -18,7 +18,7 @@ use super::environment::{Port, container_variables, ports};
 use super::task::{definition_label, discovery, health_check};
 use crate::logic::Launch;
 use crate::logic::spec::{
-    ContainerType, Pod, PodCommand, PodContainer, PodResources, PodVolume, VolumeMount,
+    ContainerType, LinuxInfo, Pod, PodCommand, PodContainer, PodResources, PodVolume, VolumeMount,
 };
 
 /// Marathon: the directory in the executor's sandbox with the volumes that aren't on the host.
@@ -43,9 +43,11 @@ pub(super) fn task_group(launch: &Launch, pod: &Pod) -> LaunchInfo {
     resources.add(&remaining);
 
     let network_infos = networks(launch, ContainerType::Mesos, &ports);
-    let container = (!network_infos.is_empty()).then(|| v1::ContainerInfo {
+    let linux_info = pod.linux_info.as_ref().map(LinuxInfo::to_wire);
+    let container = (!network_infos.is_empty() || linux_info.is_some()).then(|| v1::ContainerInfo {
         r#type: Type::Mesos.into(),
         network_infos,
+        linux_info,
         ..v1::ContainerInfo::default()
     });
 
@@ -111,7 +113,7 @@ fn describe(
             // Mesos: otherwise the container may use the resources of the others, and can't have limits of its own.
             linux_info: Some(v1::LinuxInfo {
                 share_cgroups: Some(pod.legacy_shared_cgroups),
-                ..v1::LinuxInfo::default()
+                ..container.linux_info.as_ref().map(LinuxInfo::to_wire).unwrap_or_default()
             }),
             ..v1::ContainerInfo::default()
         }),

@@ -16,6 +16,7 @@ mod growth;
 mod history;
 mod image_volumes;
 mod json;
+mod linux_info;
 mod messy;
 mod move_pulls;
 mod moves;

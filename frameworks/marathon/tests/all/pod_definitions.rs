@@ -13,7 +13,7 @@ use crate::rules::named;
 use crate::scheduler::{Scheduler, cluster};
 
 /// Checks that a pod with these values at these places is refused with this error.
-fn refuse(changes: &[(&str, Value)], path: &str, error: &str) {
+pub fn refuse(changes: &[(&str, Value)], path: &str, error: &str) {
     let mut body = pod();
     for (place, value) in changes {
         let (object, key) = place.rsplit_once('/').unwrap();

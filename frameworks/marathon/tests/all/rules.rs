@@ -430,10 +430,6 @@ fn unsupported_features_are_rejected_with_their_json_path() {
             json!({"container": docker(json!({"parameters": [{"key": "link", "value": "db"}]}))}),
             "/container/docker/parameters(0)",
         ),
-        (
-            json!({"container": {"type": "MESOS", "linuxInfo": {"seccomp": {"unconfined": true}}}}),
-            "/container/linuxInfo",
-        ),
         (json!({"check": {"tcp": {"port": 80}}}), "/check"),
         (json!({"executor": "/opt/executor"}), "/executor"),
         (json!({"executorResources": {"cpus": 1}}), "/executorResources"),

@@ -14,6 +14,7 @@ objects! {
         // Only in apps:
         docker: Docker,
         port_mappings as "portMappings": Vec<Port>,
+        linux_info as "linuxInfo": LinuxInfo,
         // Only in jobs, though Marathon 0.6 had `image` here too:
         image: String,
         force_pull_image as "forcePullImage": bool,
@@ -32,6 +33,8 @@ objects! {
         network: String,
         port_mappings as "portMappings": Vec<Port>,
     }
+    struct LinuxInfo { seccomp: Seccomp }
+    struct Seccomp { profile_name as "profileName": String, unconfined: bool }
     /// An option of `docker run`.
     struct Parameter { key: String, value: String }
     /// Each is a number or `"unlimited"`.

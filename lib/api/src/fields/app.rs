@@ -107,9 +107,32 @@ crate::object_names! {
         volumes: Objects(&VOLUME),
         /// The ports of an instance in the bridge network or an overlay network.
         portMappings: Objects(&PORT_MAPPING),
+        /// The seccomp profile and the IPC namespace of a container of the type `MESOS`.
+        linuxInfo: Object(&LINUX_INFO),
     } hidden {
         // Marathon 0.6 had `image` and `options` here.
-        linuxInfo, image, options, networkInterfaces: Objects(&INTERFACE),
+        image, options, networkInterfaces: Objects(&INTERFACE),
+    };
+
+    pub(super) LINUX_INFO = "LinuxInfo" {
+        /// Replaces the agent's seccomp filter, if the agent allows privileged containers.
+        seccomp: Object(&SECCOMP),
+        /// The IPC namespace and `/dev/shm`.
+        ipcInfo: Object(&IPC_INFO),
+    };
+
+    SECCOMP = "Seccomp" {
+        /// A file in the agent's `--seccomp_config_dir`.
+        profileName: Text,
+        /// Whether the container has no filter; required without `profileName`. Default: false.
+        unconfined: Flag,
+    };
+
+    IPC_INFO = "IpcInfo" requires [mode] {
+        /// `SHARE_PARENT` shares the host's namespace, or for a pod's container that of the pod.
+        mode: Words(&["PRIVATE", "SHARE_PARENT"]),
+        /// The size of a private `/dev/shm` in MB.
+        shmSize: Whole,
     };
 
     DOCKER = "Docker" requires [image] {

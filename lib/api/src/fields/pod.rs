@@ -2,7 +2,7 @@
 
 use super::Shape::{Either, Flag, List, Map, Number, Object, Objects, Scalar, Text, Whole, Words};
 use super::app::{
-    FETCH, KILL_SELECTION, NETWORK, PERSISTENT, SECRET_NAME, SECRET_SOURCE, UNREACHABLE_STRATEGY,
+    FETCH, KILL_SELECTION, LINUX_INFO, NETWORK, PERSISTENT, SECRET_NAME, SECRET_SOURCE, UNREACHABLE_STRATEGY,
     UPGRADE_STRATEGY, VARIABLE,
 };
 use super::shared::{NAMED_VOLUME, RESOURCE_LIMITS};
@@ -37,7 +37,9 @@ crate::object_names! {
         executorResources: Object(&RESOURCES),
         /// Whether the containers share one set of cgroup limits. Default: false.
         legacySharedCgroups: Flag,
-    } hidden { resolvedImages, linuxInfo, version };
+        /// The IPC namespace that the containers share. `seccomp` belongs to each container.
+        linuxInfo: Object(&LINUX_INFO),
+    } hidden { resolvedImages, version };
 
     CONTAINER = "PodContainer" requires [name, resources] {
         /// The container's name, unique in the pod.
@@ -66,7 +68,9 @@ crate::object_names! {
         labels: Map(&Scalar),
         /// How the container is stopped.
         lifecycle: Object(&LIFECYCLE),
-    } hidden { check, linuxInfo, tty };
+        /// The container's seccomp profile and IPC namespace.
+        linuxInfo: Object(&LINUX_INFO),
+    } hidden { check, tty };
 
     IMAGE = "PodImage" requires [id] {
         /// The image's name, such as `nginx:1.27`.

@@ -52,6 +52,7 @@ pub(super) fn pod_fields(spec: &Spec, instances: Count) -> Value {
         ("labels", json!(spec.labels)),
         ("networks", json!(spec.networks)),
         ("volumes", json!(pod.volumes)),
+        ("linuxInfo", json!(pod.linux_info)),
         ("legacySharedCgroups", json!(pod.legacy_shared_cgroups.then_some(true))),
     ];
     with_given(fields, optional_fields.map(|(name, value)| (name, filled(value))))

@@ -3,7 +3,7 @@
 use scheduling::ExternalVolume;
 use scheduling::json::Field;
 
-use super::volumes;
+use super::{linux_info, volumes};
 use crate::logic::spec::{Container, ContainerType, Docker, Parameter, PortMapping, Volume, VolumeMode};
 
 pub(super) fn kind(container: &Field<'_>) -> ContainerType {
@@ -23,7 +23,6 @@ pub(super) fn read(app: &Field<'_>, port_mappings: Option<Vec<PortMapping>>) -> 
         return None;
     }
 
-    field.refuse_given(&["linuxInfo"], "linuxInfo is not supported yet; see docker.parameters");
     let volumes = field.get("volumes").objects();
     let volumes = volumes.iter().filter_map(read_volume).collect();
 
@@ -38,7 +37,15 @@ pub(super) fn read(app: &Field<'_>, port_mappings: Option<Vec<PortMapping>>) -> 
     } else {
         None
     };
-    Some(Container { r#type, docker, volumes, port_mappings })
+
+    let linux_info = linux_info::read(&field);
+    // Marathon has this rule too, but drops the field before it checks, and so runs the app without its profile.
+    if r#type == ContainerType::Docker && linux_info.is_some() {
+        field
+            .get("linuxInfo")
+            .refuse_because("must be empty", "only containers of type MESOS can have linuxInfo");
+    }
+    Some(Container { r#type, docker, volumes, port_mappings, linux_info })
 }
 
 /// Marathon 0.6: `"container": {"image": "docker:///ubuntu", "options": []}`.

@@ -11,6 +11,7 @@ mod fetch;
 mod group;
 mod interfaces;
 mod known_networks;
+mod linux_info;
 mod network;
 mod pins;
 mod pod;

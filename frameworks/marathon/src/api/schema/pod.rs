@@ -116,7 +116,6 @@ fn definition(pod: &Field<'_>, cluster: &Cluster) -> Definition {
     };
     volumes::check_resident(pod, &fields, id.as_str().len(), &spec, instances);
     scheduling::ExternalVolume::check_paths(pod, id.as_str());
-    pod.refuse_given(&["linuxInfo"], "linuxInfo is not supported yet");
 
     let definition = Definition { id, spec, instances };
     network::check_known(pod, &count, &definition, cluster);
@@ -147,6 +146,7 @@ fn parts(field: &Field<'_>, context: &PodContext<'_>) -> (Pod, Vec<HealthCheck>)
     let mut pod = Pod {
         volumes: field.get("volumes").objects().iter().filter_map(read_volume).collect(),
         executor_resources: executor_resources(&object(field, "executorResources")),
+        linux_info: super::linux_info::read_of_pod(field),
         legacy_shared_cgroups: field.get("legacySharedCgroups").boolean().unwrap_or(false),
         ..Pod::default()
     };

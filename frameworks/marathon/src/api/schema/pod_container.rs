@@ -53,6 +53,7 @@ pub(super) fn read(field: &Field<'_>, context: &PodContext<'_>) -> PodContainer 
         artifacts: fetch::read_list(&field.get("artifacts")),
         labels: field.get("labels").map(),
         lifecycle: read_lifecycle(&field.get("lifecycle")),
+        linux_info: super::linux_info::read(field),
     };
 
     // A container named like a UUID would have task ids that look like those of an app.
@@ -64,7 +65,6 @@ pub(super) fn read(field: &Field<'_>, context: &PodContext<'_>) -> PodContainer 
     }
     rules::check_aliases(field, &container.labels);
 
-    field.refuse_given(&["linuxInfo"], "linuxInfo is not supported yet");
     field.refuse_given(&["tty"], "terminals are not supported yet");
     if field.get("check").is_given() {
         field.get("check").ignore("Marathon doesn't run such checks in pods; use healthCheck");

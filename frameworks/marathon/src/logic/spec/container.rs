@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 pub use scheduling::container::{ContainerType, Fetch, NetworkMode, Parameter, PortMapping, VolumeMode};
 use serde::{Deserialize, Serialize};
 
-use super::{PersistentVolume, SecretName};
+use super::{LinuxInfo, PersistentVolume, SecretName};
 
 pub type Volume = scheduling::container::Volume<PersistentVolume>;
 
@@ -20,6 +20,9 @@ pub struct Container {
     /// Port mappings; `None` in the host's network.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub port_mappings: Option<Vec<PortMapping>>,
+    /// Only for the type `MESOS`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub linux_info: Option<LinuxInfo>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]

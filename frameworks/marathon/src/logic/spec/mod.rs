@@ -7,6 +7,7 @@ mod constraint;
 mod container;
 mod exposure;
 mod images;
+mod linux_info;
 mod networks;
 mod numbers;
 mod options;
@@ -34,6 +35,7 @@ pub use container::{
 };
 pub(crate) use exposure::exposes;
 pub use images::{Pins, WantedImage};
+pub use linux_info::{IpcInfo, IpcMode, LinuxInfo, Seccomp};
 pub(crate) use networks::{BRIDGE_NAME, IP_ADDRESS};
 pub use numbers::Share;
 pub(crate) use options::{MAX_DRAIN_DELAY, MAX_READY_DELAY};

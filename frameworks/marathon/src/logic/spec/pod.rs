@@ -9,7 +9,8 @@ use model::Milli;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Command, Environment, Fetch, HealthCheck, PersistentVolume, ResourceLimits, SecretName, Spec, milli,
+    Command, Environment, Fetch, HealthCheck, LinuxInfo, PersistentVolume, ResourceLimits, SecretName, Spec,
+    milli,
 };
 
 /// A pod's containers, each of which is a task, and their shared settings.
@@ -24,6 +25,9 @@ pub struct Pod {
     /// The containers have one cgroup, so that each may use the resources of the others.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub legacy_shared_cgroups: bool,
+    /// The IPC namespace of the executor, which the containers share by default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub linux_info: Option<LinuxInfo>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -56,6 +60,8 @@ pub struct PodContainer {
     pub labels: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lifecycle: Option<Lifecycle>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub linux_info: Option<LinuxInfo>,
 }
 
 /// Resources of a container, or of a pod's executor.
