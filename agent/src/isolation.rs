@@ -10,7 +10,6 @@ const UNSUPPORTED: &[&str] = &[
     "cgroups/net_prio",
     "cgroups/perf_event",
     "disk/xfs",
-    "linux/devices",
     "network/port_mapping",
     "network/ports",
 ];
@@ -147,6 +146,7 @@ fn add(isolation: &mut Isolation, name: &str) -> Result<(), String> {
         // Always on; posix/* limit nothing in Mesos either.
         "filesystem/linux"
         | "namespaces/mnt"
+        | "linux/devices"
         | "docker/runtime"
         | "posix/rlimits"
         | "posix/cpu"

@@ -1,9 +1,13 @@
 //! Flags for GPUs and other devices.
 
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use model::docker::DeviceOption;
 use model::flags::BadFlag;
+use runtime::{Device, DeviceAccess};
+use rustix::fs::FileType;
+use wire::v1;
 
 use crate::Flags;
 
@@ -17,6 +21,8 @@ pub struct Devices {
     pub chosen_gpus: Option<Vec<String>>,
     /// Paths and CDI names of the devices that tasks may request.
     pub allowed: Vec<String>,
+    /// The devices of `--allowed_devices`, which containers get without a request.
+    pub common: Vec<Device>,
 }
 
 impl Devices {
@@ -41,7 +47,35 @@ pub(super) fn devices(flags: &Flags, offers_gpus: bool) -> Result<Devices, BadFl
         let why = "expected devices such as /dev/fuse or vendor.com/fpga=0, separated by commas";
         return Err(flags.task_devices.invalid(why));
     }
-    Ok(Devices { offers_gpus, spec_dirs, chosen_gpus, allowed })
+
+    let common = common_devices(flags.allowed_devices.trimmed().unwrap_or("{}"));
+    let common = common.map_err(|why| flags.allowed_devices.invalid(why))?;
+    Ok(Devices { offers_gpus, spec_dirs, chosen_gpus, allowed, common })
+}
+
+/// Mesos: the devices are looked up at the agent's start, which fails without them.
+fn common_devices(json: &str) -> Result<Vec<Device>, String> {
+    let list: v1::DeviceWhitelist = wire::json::from_slice(json.as_bytes()).map_err(|why| why.to_string())?;
+    list.allowed_devices.iter().map(common_device).collect()
+}
+
+fn common_device(entry: &v1::DeviceAccess) -> Result<Device, String> {
+    let path = entry.device.path.as_deref().ok_or("a device has no path")?;
+    let metadata =
+        std::fs::metadata(path).map_err(|error| format!("can't find the device {path}: {error}"))?;
+    if !metadata.file_type().is_block_device() && !metadata.file_type().is_char_device() {
+        return Err(format!("'{path}' is not a block or character device"));
+    }
+
+    // Mesos: every user in a container has the listed access, and root owns the node.
+    let (access, permissions) = match (entry.access.read(), entry.access.write()) {
+        (true, true) => (DeviceAccess::All, 0o666),
+        (true, false) => (DeviceAccess::Read, 0o644),
+        (false, true) => (DeviceAccess::Write, 0o622),
+        (false, false) => (DeviceAccess::Mknod, 0o600),
+    };
+    let mode = FileType::from_raw_mode(metadata.mode()).as_raw_mode() | permissions;
+    Ok(Device { path: path.into(), mode, number: metadata.rdev(), access })
 }
 
 fn list(text: &str) -> Vec<String> {

@@ -1,9 +1,10 @@
-//! Flags for executors: how long the agent waits for them, and how they authenticate.
+//! Flags for executors: how long the agent waits for them, how they authenticate, and their default container.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use model::flags::BadFlag;
+use wire::v1;
 
 use crate::Flags;
 
@@ -44,4 +45,10 @@ pub(super) fn executors(flags: &Flags) -> Result<Executors, BadFlag> {
         needs_token,
         accepts_libmesos: flags.libmesos.get()?,
     })
+}
+
+pub(super) fn default_container(flags: &Flags) -> Result<Option<v1::ContainerInfo>, BadFlag> {
+    let flag = &flags.default_container_info;
+    let Some(json) = flag.trimmed() else { return Ok(None) };
+    wire::json::from_slice(json.as_bytes()).map(Some).map_err(|why| flag.invalid(why))
 }

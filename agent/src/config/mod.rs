@@ -34,6 +34,7 @@ mod images;
 mod networks;
 mod privileges;
 mod resources;
+mod seccomp;
 mod unsupported;
 
 use container_limits::FlagLimits;
@@ -48,6 +49,7 @@ pub use host_access::HostAccess;
 pub use images::{ImageCollection, Images};
 pub use privileges::Privileges;
 pub use resources::{ConfiguredResources, configured_ports};
+pub use seccomp::SeccompProfiles;
 
 /// Mesos' authentication realm of read-only requests.
 pub(crate) const READONLY: &str = "mesos-agent-readonly";
@@ -164,6 +166,9 @@ pub struct Config {
     pub shares_ipc: bool,
     /// Capabilities and privileged containers that tasks may request.
     pub privileges: Privileges,
+    pub seccomp_profiles: Arc<SeccompProfiles>,
+    /// The container of command tasks and executors that have none.
+    pub default_container: Option<Arc<v1::ContainerInfo>>,
     /// Rotation of the tasks' output.
     pub logger: Logger,
     /// Measuring and enforcement of the tasks' disk usage.
@@ -277,6 +282,8 @@ impl Config {
             enforces_min_free_disk: flags.enforce_min_free_disk.get()?,
             min_free_disk: disk_space::min_free_disk(flags)?,
             privileges: privileges::privileges(flags, &isolators)?,
+            seccomp_profiles: Arc::new(SeccompProfiles::from_flags(flags, &isolators)?),
+            default_container: executors::default_container(flags)?.map(Arc::new),
             isolation: isolators.runtime,
             isolation_of_v1: isolators.only_v1,
             enforces_nnp: isolators.nnp,

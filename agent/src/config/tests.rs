@@ -156,9 +156,33 @@ fn harmless_unsupported_settings_do_not_prevent_startup() {
     for setting in [("hooks", ""), ("isolation", "filesystem/posix,network/cni,cgroups/cpu")] {
         assert!(with(&[setting]).is_ok(), "{setting:?}");
     }
-    for name in ["checkpoint", "seccomp_config_dir", "slave_subsystems"] {
+    for name in ["checkpoint", "slave_subsystems"] {
         assert!(crate::IGNORED.contains(&name), "{name}");
     }
+}
+
+#[test]
+fn an_unusable_profile_device_or_default_container_prevents_startup() {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("empty"), "{}").unwrap();
+    let profiles = ("seccomp_config_dir", directory.path().to_str().unwrap());
+    let device = |path: &str| {
+        format!(r#"{{"allowed_devices": [{{"device": {{"path": "{path}"}}, "access": {{}}}}]}}"#)
+    };
+    let cases: [(&[(&str, &str)], &str); 6] = [
+        (&[profiles, ("seccomp_profile_name", "empty")], "Failed to parse Seccomp profile"),
+        (&[("seccomp_profile_name", "empty")], "no --seccomp_config_dir"),
+        (&[profiles, ("seccomp_profile_name", "empty"), ("isolation", "cgroups/cpu")], "needs linux/seccomp"),
+        (&[("allowed_devices", &device("/dev/absent"))], "can't find the device /dev/absent"),
+        (&[("allowed_devices", &device("/dev"))], "not a block or character device"),
+        (&[("default_container_info", "{}")], "type"),
+    ];
+
+    for (flags, cause) in cases {
+        let message = with(flags).unwrap_err().to_string();
+        assert!(message.contains(cause), "{message}");
+    }
+    assert!(with(&[profiles, ("allowed_devices", ""), ("default_container_info", "")]).is_ok());
 }
 
 #[test]

@@ -28,14 +28,12 @@ fn advice(name: &str, value: &str) -> &'static str {
             "external containerizers such as Deimos are not supported; leave the flag out, since tepui runs Docker \
              images itself, and name each app's image in container.docker.image"
         }
-        "default_container_image" | "default_container_info" => {
-            "not supported; leave the flag out and give each task its own container"
+        "default_container_image" => {
+            "not supported; leave the flag out and name the image in --default_container_info"
         }
         "docker_local_archives_dir" => {
             "not supported; leave the flag out and give the directory as --docker_registry"
         }
-        "seccomp_profile_name" => "not supported; leave the flag out to use the built-in profile",
-        "allowed_devices" => "not supported; leave the flag out and see docs/workloads/gpus.md for devices",
         "secret_resolver" => "modules are not supported; leave the flag out and use `tepui secret set`",
         "master_detector" => "modules are not supported; leave the flag out and give --master",
         "resource_provider_config_dir" | "csi_plugin_config_dir" => {

@@ -161,6 +161,11 @@ model::flags! {
         /// Comma-separated devices that tasks may request: nodes such as /dev/fuse, directories with nodes, or CDI names
         /// such as vendor.com/fpga=0. Default: none.
         task_devices: Option<String>,
+        /// Devices that all containers get, except those of the type DOCKER, as JSON:
+        /// {"allowed_devices":[{"device":{"path":"/dev/fuse"},"access":{"read":true,"write":true}}]}.
+        allowed_devices: Option<Json>,
+        /// The container of command tasks and executors that have none, as the JSON of a ContainerInfo.
+        default_container_info: Option<Json>,
         /// Path of the sandbox in containers that have an image.
         sandbox_directory: PathBuf = "/mnt/mesos/sandbox",
         /// Run tasks as the user of their command or framework. If false, run them as the agent's user.
@@ -220,6 +225,10 @@ model::flags! {
         effective_capabilities | allowed_capabilities: Option<Json>,
         /// Capabilities that tasks may request, in the same form. Default: --effective_capabilities.
         bounding_capabilities: Option<Json>,
+        /// Directory of the seccomp profiles that --seccomp_profile_name and tasks can name. They are in Docker's format.
+        seccomp_config_dir: Option<PathBuf>,
+        /// File in --seccomp_config_dir with the profile of tasks that name none. Default: the built-in filter.
+        seccomp_profile_name: Option<String>,
         /// Run tasks with docker.privileged. They can do everything that root can do on this host.
         allow_privileged: bool,
         /// What tasks may use without further flags if their owner may run commands as root on this host anyway: none,
@@ -286,12 +295,6 @@ model::flags! {
 
     /// Other flags of Mesos that would be unsafe to ignore, and are refused.
     pub struct UnsupportedFlags {
-        /// Refused: tepui always uses its built-in profile.
-        seccomp_profile_name: Option<String>,
-        /// Refused: not supported yet.
-        allowed_devices: Option<String>,
-        /// Refused: not supported yet.
-        default_container_info: Option<String>,
         /// Refused: tepui runs images without an external containerizer such as Deimos.
         containerizer_path: Option<String>,
         /// Refused: each task names its own image.

@@ -85,7 +85,6 @@ pub const IGNORED: &[&str] = &[
     "resource_estimator",
     "resource_monitoring_interval",
     "revocable_cpu_low_priority",
-    "seccomp_config_dir",
     "slave_subsystems",
     "systemd_enable_support",
     "systemd_runtime_directory",

@@ -123,8 +123,13 @@ mod tests {
             ("cpus:1", Some("all"), "'all', which is not a GPU"),
         ] {
             let chosen_gpus = chosen.map(|name: &str| vec![name.to_owned()]);
-            let devices =
-                Devices { offers_gpus: true, spec_dirs: Vec::new(), chosen_gpus, allowed: Vec::new() };
+            let devices = Devices {
+                offers_gpus: true,
+                spec_dirs: Vec::new(),
+                chosen_gpus,
+                common: Vec::new(),
+                allowed: Vec::new(),
+            };
             let mut given = ConfiguredResources {
                 resources: model::resources::parse(resources, &Role::star()).unwrap(),
                 names: model::resources::names(resources),

@@ -12,6 +12,7 @@ mod canary;
 mod checks;
 #[path = "../common/mod.rs"]
 mod common;
+mod defaults;
 mod disk_space;
 mod fetch;
 mod image;
@@ -23,6 +24,7 @@ mod loop_disk;
 mod memory;
 mod policies;
 mod privileges;
+mod seccomp;
 mod steps;
 mod threats;
 mod undo_log;
@@ -50,6 +52,8 @@ fn main() {
         fetch::SCENARIOS,
         volumes::SCENARIOS,
         privileges::SCENARIOS,
+        seccomp::SCENARIOS,
+        defaults::SCENARIOS,
         checks::SCENARIOS,
         policies::SCENARIOS,
         kept_roots::SCENARIOS,

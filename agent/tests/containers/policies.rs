@@ -33,11 +33,11 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
 const ROOT: &str = "1879048192";
 const SHOW_ROOT: &str = "set -- $(cat /proc/self/uid_map); echo $2";
 
-fn to_json(message: &impl V1Message) -> Value {
+pub fn to_json(message: &impl V1Message) -> Value {
     serde_json::from_slice(&wire::json::to_vec(message)).unwrap()
 }
 
-fn from_json<T: V1Message>(value: &Value) -> T {
+pub fn from_json<T: V1Message>(value: &Value) -> T {
     wire::json::from_slice(value.to_string().as_bytes()).unwrap()
 }
 
@@ -51,7 +51,7 @@ pub async fn restrict(world: &World) {
     restrict_except(world, &[]).await;
 }
 
-async fn restrict_except(world: &World, allowed: &[Rule]) {
+pub async fn restrict_except(world: &World, allowed: &[Rule]) {
     let mut grants = AccessRecord::default();
     let allow = [Rule::HostNetwork, Rule::ClusterAccess].iter().chain(allowed).copied().collect();
     let policy = WorkloadPolicy { allow, ..Default::default() };
@@ -62,7 +62,7 @@ async fn restrict_except(world: &World, allowed: &[Rule]) {
         .await;
 }
 
-fn shop_task(world: &World, id: &str, command: &str) -> v1::TaskInfo {
+pub fn shop_task(world: &World, id: &str, command: &str) -> v1::TaskInfo {
     let label = v1::Label { key: access::PATH_LABEL.to_owned(), value: Some(format!("/shop/{id}")) };
     v1::TaskInfo {
         labels: Some(v1::Labels { labels: vec![label] }),
@@ -70,7 +70,7 @@ fn shop_task(world: &World, id: &str, command: &str) -> v1::TaskInfo {
     }
 }
 
-async fn run_group(world: &World, tasks: Vec<v1::TaskInfo>) {
+pub async fn run_group(world: &World, tasks: Vec<v1::TaskInfo>) {
     let mut executor = v1::ExecutorInfo {
         executor_id: v1::ExecutorId { value: "e".to_owned() },
         resources: task("e", "").resources,
@@ -89,7 +89,7 @@ async fn run_group(world: &World, tasks: Vec<v1::TaskInfo>) {
 }
 
 /// Waits for a status that matches, and returns the id of its container.
-async fn wait_for(world: &mut World, matches: impl Fn(&v1::TaskStatus) -> bool) -> Value {
+pub async fn wait_for(world: &mut World, matches: impl Fn(&v1::TaskStatus) -> bool) -> Value {
     loop {
         let status = world.master.status().await;
         if matches(&status) {
@@ -117,7 +117,7 @@ pub async fn finish(world: &mut World, task: &v1::TaskInfo) -> String {
     }
 }
 
-async fn shut_down(world: &mut World) {
+pub async fn shut_down(world: &mut World) {
     let mut agent = world.agent.take().unwrap();
     agent.shut_down();
     let mut ended = Box::pin(agent.ended());
@@ -136,13 +136,13 @@ async fn call(world: &World, kind: &str, content: Value) -> Answer {
 }
 
 /// A new id for a container in `parent`.
-fn child_of(parent: &Value) -> Value {
+pub fn child_of(parent: &Value) -> Value {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     json!({"parent": parent, "value": format!("c{}", NEXT.fetch_add(1, Ordering::Relaxed))})
 }
 
 /// The output of a session, or the status and text of its refusal.
-async fn exec(world: &World, parent: &Value, command: Value) -> String {
+pub async fn exec(world: &World, parent: &Value, command: Value) -> String {
     let content = json!({"container_id": child_of(parent), "command": command});
     let answer = call(world, "LAUNCH_NESTED_CONTAINER_SESSION", content).await;
     if answer.status != 200 {
@@ -159,7 +159,7 @@ async fn exec(world: &World, parent: &Value, command: Value) -> String {
 }
 
 /// The wait status of a container, or the status and text of its refusal.
-async fn launch(world: &World, id: Value, command: Value, container: Value) -> String {
+pub async fn launch(world: &World, id: Value, command: Value, container: Value) -> String {
     let content = json!({"container_id": id, "command": command, "container": container});
     let answer = call(world, "LAUNCH_CONTAINER", content).await;
     if answer.status != 200 {
@@ -180,7 +180,7 @@ fn secret_at(target: &str) -> Value {
 }
 
 #[track_caller]
-fn assert_has(text: &str, parts: &[&str]) {
+pub fn assert_has(text: &str, parts: &[&str]) {
     assert!(parts.iter().all(|part| text.contains(part)), "{text}");
 }
 

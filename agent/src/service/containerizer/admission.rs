@@ -31,6 +31,11 @@ pub(crate) fn refusals(config: &Config, confinement: &Confinement, needs: &Needs
     let rlimits = parameters::apply(&task).and_then(|task| limits::rlimits(&task)).unwrap_or_default();
     found_refusals
         .extend(runtime::check_rlimits(&rlimits).err().map(|failure| final_refusal(failure.message)));
+    if let Some(name) = &needs.seccomp_profile
+        && let Err(error) = config.seccomp_profiles.filter_of(name, &config.privileges.default)
+    {
+        found_refusals.push(Refusal { text: error.to_string(), flag: "seccomp_config_dir".to_owned() });
+    }
     found_refusals.extend(volumes::refused_host_paths(&config, &task));
     found_refusals.extend(fetch::refused_uris(&config, &task));
     found_refusals.extend(
@@ -112,6 +117,14 @@ fn task_of(needs: &Needs) -> v1::TaskInfo {
         container.mesos = Some(MesosInfo { image });
     }
 
+    if needs.is_unconfined || needs.seccomp_profile.is_some() {
+        let seccomp = v1::SeccompInfo {
+            profile_name: needs.seccomp_profile.clone(),
+            unconfined: Some(needs.is_unconfined),
+        };
+        container.linux_info.get_or_insert_default().seccomp = Some(seccomp);
+    }
+
     let uri = |value: &String| v1::command_info::Uri { value: value.clone(), ..Default::default() };
     let command = v1::CommandInfo { uris: needs.uris.iter().map(uri).collect(), ..Default::default() };
     v1::TaskInfo { container: Some(container), command: Some(command), ..Default::default() }
@@ -191,5 +204,22 @@ mod tests {
         let docker = Needs { image: "busybox".to_owned(), is_docker: true, ..needs };
         assert!(flags(&config, &docker).is_empty());
         assert!(!missing.exists());
+    }
+
+    #[test]
+    fn a_seccomp_profile_needs_the_permission_and_the_file() {
+        let needs = Needs { seccomp_profile: Some("strict.json".to_owned()), ..Needs::default() };
+        let confinement = Confinement::new(std::sync::Arc::default(), None, &[], None);
+
+        let refusals = refusals(&spec::tests::defaults(), &confinement, &needs);
+
+        assert_eq!(
+            Vec::from_iter(refusals.iter().map(|refusal| &*refusal.flag)),
+            ["allow_privileged", "seccomp_config_dir"]
+        );
+        assert!(
+            refusals[1].text.contains("'strict.json': this agent has no --seccomp_config_dir"),
+            "{refusals:?}"
+        );
     }
 }

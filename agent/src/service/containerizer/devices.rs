@@ -204,6 +204,7 @@ mod tests {
         // A new manager each time, as after a restart.
         let manager = || DeviceManager {
             config: Devices {
+                common: Vec::new(),
                 offers_gpus: true,
                 spec_dirs: vec![dir.path().to_owned()],
                 chosen_gpus: None,

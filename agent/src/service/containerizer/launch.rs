@@ -11,6 +11,7 @@ use runtime::{ContainerSpec, LaunchError, Network, Runtime, SecretOwner, Volume,
 use super::docker::{self, declared};
 use super::keeper::KeeperConnection;
 use super::outcome::{blocking, failed, failure_of, invalid};
+use super::seccomp::ProfileChoice;
 use super::start::{Prepared, Start};
 use super::volumes::{self, Mounts};
 use super::{mount_points, parameters, policy, spec};
@@ -75,14 +76,16 @@ pub(super) async fn launch(
     policy::allow_system_mounts(&config, &start.confinement, &mut spec).map_err(invalid)?;
 
     start.reports.send(Event::ContainerPrepared { container: start.container().clone() });
+    let (profiles, choice) = (config.seccomp_profiles.clone(), ProfileChoice::of(start));
     let launch = move || {
+        choice.apply(&profiles, &mut spec)?;
         mount_points::add_layer(&mount_points, &mut spec);
-        runtime.launch(&spec)
+        runtime.launch(&spec).map_err(|error| match error {
+            LaunchError::Failed { failure, .. } => failure_of(&failure),
+            other => failed(model::error_chain(&other)),
+        })
     };
-    let handle = blocking(launch).await?.map_err(|error| match error {
-        LaunchError::Failed { failure, .. } => failure_of(&failure),
-        other => failed(model::error_chain(&other)),
-    })?;
+    let handle = blocking(launch).await??;
     KeeperConnection::new(handle.into_stream())
         .map_err(|error| failed(format!("Failed to connect to the container's keeper: {error}")))
 }

@@ -8,6 +8,7 @@ mod checks;
 mod command;
 mod common_limits;
 mod container;
+mod default_container;
 mod devices;
 mod dirs;
 mod disk_limits;
@@ -40,6 +41,7 @@ mod pulls;
 mod removals;
 mod resolution;
 mod sandbox;
+mod seccomp;
 mod spec;
 mod start;
 mod steps;
@@ -210,7 +212,9 @@ impl RuntimeContainerizer {
 
             let principal = launch.framework.principal.as_deref();
             let confinement = self.policy.confinement(&launch.paths, principal).map_err(failed)?;
-            self.steps.run(Start::new(launch, confinement, container.kill_requests(), reports.clone())).await
+            let default = self.steps.config.default_container.as_deref();
+            let start = Start::new(launch, default, confinement, container.kill_requests(), reports.clone());
+            self.steps.run(start).await
         };
         // Boxed, so that the memory of the start is freed while the container runs.
         let Started { keeper, namespace: _held } = match Box::pin(starting).await {

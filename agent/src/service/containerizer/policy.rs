@@ -103,6 +103,7 @@ pub(super) fn config_for<'a>(config: &'a Config, confinement: &Confinement) -> C
     if !restrictions.allows(Rule::Privileged) {
         // No quota covers processes, so `pids-limit` must not raise the default.
         config.host_defaults.limit_processes(&mut config.limits);
+        config.devices.common.clear();
     }
     if !restrictions.allows(Rule::HostPaths) {
         config.host_volumes.dirs.clear();

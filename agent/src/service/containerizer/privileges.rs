@@ -6,7 +6,7 @@ use runtime::{Capability, ContainerSpec};
 use wire::v1;
 use wire::v1::capability_info::Capability as Wire;
 
-use super::parameters;
+use super::{parameters, seccomp};
 use crate::config::Config;
 
 /// Gives a container the capabilities that its task requests, or all privileges.
@@ -28,15 +28,25 @@ pub(super) fn grant(config: &Config, task: &v1::TaskInfo, spec: &mut ContainerSp
     }
 
     let options = parameters::options(task)?;
-    if (options.unconfined || options.socketcall) && !allowed.allow_privileged {
-        let profile = if options.unconfined { "unconfined" } else { "socketcall" };
+    let request = seccomp::request_of(task);
+    let is_unconfined = options.unconfined || request.is_some_and(v1::SeccompInfo::unconfined);
+    let profile = if is_unconfined {
+        Some("unconfined")
+    } else if options.socketcall {
+        Some("socketcall")
+    } else {
+        request.and_then(|request| request.profile_name.as_deref())
+    };
+    if let Some(profile) = profile
+        && !allowed.allow_privileged
+    {
         return Err(format!(
             "The task asks for seccomp={profile}, which this agent forbids; start the agent with \
              --allow_privileged to allow it"
         ));
     }
     spec.isolation.socketcall = options.socketcall;
-    spec.isolation.seccomp &= !options.unconfined;
+    spec.isolation.seccomp &= !is_unconfined;
     spec.isolation.no_new_privileges |= options.no_new_privileges;
     spec.is_apparmor_unconfined = options.is_apparmor_unconfined;
 

@@ -10,6 +10,7 @@ use runtime::{Network, Rootfs};
 use wire::v1;
 
 use super::container::KillReceiver;
+use super::default_container;
 use super::outcome::killed;
 use crate::containerizer::EventSink;
 use crate::logic::{Launch, LaunchFailure};
@@ -19,6 +20,8 @@ pub(super) struct Start {
     pub(super) launch: Launch,
     /// The task whose container this is; for an executor, one with its command and container.
     pub(super) task: Arc<v1::TaskInfo>,
+    /// Whether its container is the operator's `--default_container_info`.
+    pub(super) has_default_container: bool,
     pub(super) confinement: Confinement,
     pub(super) reports: EventSink,
     kill: KillReceiver,
@@ -26,12 +29,15 @@ pub(super) struct Start {
 
 impl Start {
     pub(super) fn new(
-        launch: Launch,
+        mut launch: Launch,
+        default: Option<&v1::ContainerInfo>,
         confinement: Confinement,
         kill: KillReceiver,
         reports: EventSink,
     ) -> Start {
-        Start { task: launch.task(), launch, confinement, reports, kill }
+        let has_default_container =
+            default.is_some_and(|default| default_container::apply(default, &mut launch.program));
+        Start { task: launch.task(), launch, has_default_container, confinement, reports, kill }
     }
 
     pub(super) fn container(&self) -> &ContainerId {

@@ -23,7 +23,7 @@ use super::outcome::{SharedMetrics, blocking, failed, invalid, killed};
 use super::provisioner::{Provisioned, Provisioner};
 use super::start::{Prepared, Start};
 use super::user::{fetch_user, first_user};
-use super::{dirs, fence, launch, network, policy, sandbox, spec, volumes};
+use super::{dirs, fence, launch, network, policy, sandbox, seccomp, spec, volumes};
 use crate::config::Config;
 use crate::logic::{LaunchFailure, Program};
 use crate::service::disk::DiskGuard;
@@ -121,6 +121,7 @@ impl Steps {
                 "The container id {id} is reserved for a network; choose another one"
             )));
         }
+        seccomp::check(&start.task)?;
         spec::check(program, &start.task).map_err(invalid)
     }
 

@@ -17,6 +17,8 @@ pub(crate) fn check(facts: &Facts, plan: &Plan, findings: &mut Findings) -> Step
         .map(|(object, _)| (object, Needs::of_privileges(&object.definition)))
         .filter(|(_, needs)| {
             needs.privileged
+                || needs.is_unconfined
+                || needs.seccomp_profile.is_some()
                 || !needs.system_mounts.is_empty()
                 || needs.parameters.iter().any(|(key, _)| GUARDED.contains(&key.as_str()))
         })

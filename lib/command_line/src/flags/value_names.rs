@@ -70,7 +70,7 @@ fn of_end(end: &str) -> Option<&'static str> {
         "recovery_agent_removal_limit" => "PERCENT",
         "cpuset_cpus" | "cpuset_mems" | "host_access" => "LIST",
         "container_hugetlb" | "container_io_max" => "LIMITS",
-        "acls" | "docker_config" | "firewall_rules" | "default_container_info" => "JSON|PATH",
+        "acls" | "docker_config" | "firewall_rules" => "JSON|PATH",
         "cgroups_root" | "group" | "plugin_conf" | "whitelist" | "zk_state" | "workdir" => "PATH",
         "trusted_services" => "PATHS",
         "host_path_volume_force_creation" | "network_cni_plugins_dir" => "DIRS",

@@ -36,7 +36,7 @@ pub(in super::super) fn apply(
     let has_init = image.is_some() && (ends_in_init || spec.program().is_some_and(init::is_init));
     let needs_builtin_init = options.init.unwrap_or(!has_init);
     // With `own_init`, the command itself is PID 1.
-    spec.own_init = spec.isolation.pid && !needs_builtin_init;
+    spec.own_init = spec.has_own_pids() && !needs_builtin_init;
 
     spec.volumes.extend(options.anonymous_volumes.iter().map(|path| writable(path.into())));
     let Some(image) = image else { return Ok(()) };

@@ -59,7 +59,8 @@ fn nested_containers_share_parent_limits_unless_they_set_their_own() {
     assert_eq!(inner.shares_limits_with, None);
     assert!(!inner.isolation.controllers.is_empty());
     let pid = v1::LinuxInfo { share_pid_namespace: Some(true), ..Default::default() };
-    assert!(of(with_linux(pid), true).unwrap_err().contains("share_pid_namespace"));
+    assert_eq!(inner.shares_pids_with, None);
+    assert_eq!(of(with_linux(pid), true).unwrap().shares_pids_with, Some(top));
 }
 
 #[test]

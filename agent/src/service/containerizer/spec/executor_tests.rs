@@ -81,7 +81,7 @@ fn container_options_are_validated_for_task_groups() {
         check(&program, &task)
     };
     assert_eq!(of(linux(Some(false), None)), Ok(()));
-    assert!(of(linux(None, Some(true))).unwrap_err().contains("share_pid_namespace in a task group"));
+    assert_eq!(of(linux(None, Some(true))), Ok(()));
     let container = v1::ContainerInfo { hostname: Some("h".to_owned()), ..Default::default() };
     let named = v1::TaskInfo { container: Some(container), ..Default::default() };
     assert!(of(named).unwrap_err().contains("hostname"));

@@ -28,14 +28,9 @@ pub(super) fn check(program: &Program, task: &v1::TaskInfo) -> Result<(), String
     let is_of_client = matches!(program, Program::Client { .. });
 
     let unsupported_options = [
-        (linux.is_some_and(|l| l.seccomp.is_some()), "linux_info.seccomp"),
         (
             !is_nested && !is_of_client && linux.is_some_and(|l| l.share_cgroups == Some(false)),
             "linux_info.share_cgroups=false outside of a task group",
-        ),
-        (
-            is_nested && linux.is_some_and(v1::LinuxInfo::share_pid_namespace),
-            "linux_info.share_pid_namespace in a task group or a nested container",
         ),
         (
             is_nested && container.is_some_and(|c| c.hostname.is_some()),
@@ -55,7 +50,8 @@ pub(super) fn unsupported(option: &str) -> String {
     format!("The task asks for {option}, which this agent does not support yet")
 }
 
-/// Builds the spec of a container, except for its volumes, its devices and the workload policy, which the launch adds.
+/// Builds the spec of a container, except for its volumes, the devices that it requests, its seccomp profile and the
+/// workload policy, which the launch adds.
 pub(super) fn spec(
     config: &Config,
     launch: &Launch,
@@ -77,6 +73,10 @@ pub(super) fn spec(
     let isolation = match launch.parent() {
         Some(parent) => {
             spec.shares_ipc_with = shared_ipc(task, parent.container())?;
+            // Mesos: --disallow_sharing_agent_pid_namespace concerns only containers that aren't nested.
+            if linux_info(task).is_some_and(v1::LinuxInfo::share_pid_namespace) {
+                spec.shares_pids_with = Some(runtime_id(parent.container())?);
+            }
             config.isolation.clone()
         }
         None => isolation(config, task)?,
@@ -97,6 +97,10 @@ pub(super) fn spec(
 
     privileges::grant(config, task, &mut spec)?;
     add_user_namespace(config, &mut spec)?;
+    // Mesos: its isolators don't concern containers of the type DOCKER.
+    if !docker::is_docker(task.container.as_ref()) {
+        spec.common_devices.clone_from(&config.devices.common);
+    }
     spec.rlimits = rlimits(task)?;
     add_shm(config, task, &mut spec)?;
 

@@ -374,8 +374,6 @@ fn unsupported_and_invalid_settings_are_reported() {
         check(&task).err().unwrap_or_default()
     };
     assert_eq!(of(&|_| {}), "");
-    let seccomp = v1::LinuxInfo { seccomp: Some(Default::default()), ..Default::default() };
-    assert!(check(&with_linux(seccomp)).unwrap_err().contains("linux_info.seccomp"));
     assert!(of(&|task| task.health_check = Some(Default::default())).contains("health_check can't be used"));
     assert!(of(&|task| task.check = Some(Default::default())).contains("check can't be used"));
 }

@@ -30,7 +30,7 @@ use super::outcome::{failed, invalid};
 use super::policy;
 use super::spec::unsupported;
 use super::start::Start;
-use crate::config::{Config, HostVolumes};
+use crate::config::{Config, HostAccess, HostVolumes};
 use crate::logic::{Launch, LaunchFailure, Program};
 use crate::service::nested_sandboxes;
 use crate::service::paths::{CONTAINERS, Paths, TASKS};
@@ -79,7 +79,12 @@ pub(super) fn resolve(
 ) -> Result<Mounts, LaunchFailure> {
     let launch = &start.launch;
     let persistent = PersistentVolumes::find(config, paths, start, has_image)?;
-    let allowed = &policy::config_for(config, &start.confinement).host_volumes;
+    let mut config = policy::config_for(config, &start.confinement);
+    if start.has_default_container {
+        // The operator has chosen these paths. A workload policy that forbids them has refused the launch already.
+        HostAccess::Paths.allow(config.to_mut());
+    }
+    let allowed = &config.host_volumes;
     let created_in = created_in(allowed, &start.task);
     let existing: Vec<PathBuf> = read_label(start.task.labels.as_ref(), EXISTING_PATHS_LABEL);
     let parent = launch.parent();
