@@ -34,6 +34,11 @@ fn programs() -> PathBuf {
     target_dir().join("clients/docker/bin")
 }
 
+/// The directory of `default.json`, the seccomp profile that is built into the daemon of [`Docker::start`].
+pub fn seccomp_profiles() -> PathBuf {
+    programs().with_file_name("engine/usr/share/gocode/src/github.com/docker/docker/profiles/seccomp")
+}
+
 pub fn is_installed() -> bool {
     programs().with_file_name("stamp").exists()
 }

@@ -60,6 +60,7 @@ const BENCHMARKS: &[(&str, Benchmark)] = &[
     ("run", run::run),
     ("instances", instances::run),
     ("launch", launch::run),
+    ("seccomp", launch::run_with_profile),
     ("server", server::run),
     ("networks", networks::run),
     ("throughput", throughput::run),

@@ -9,6 +9,7 @@ mod binds;
 mod images;
 mod networks_and_mounts;
 mod one_host;
+mod seccomp;
 mod shared_ports;
 mod shop;
 mod volumes;
