@@ -93,6 +93,9 @@ model::flags! {
         weights: Option<String>,
         /// Roles that are allowed besides * for frameworks, quota and weights, as a,b. Default: any role.
         roles: Option<String>,
+        /// File with the host names of the agents that are offered, one on each line. It is read again every 5 seconds.
+        /// Default: all agents.
+        whitelist: Option<PathBuf>,
         /// Allow quota for roles such as eng/web, which Mesos refuses.
         quota_for_subroles: bool,
         /// Minimum size of an offer, as alternatives such as cpus:1;mem:128|disk:1000. Empty: no minimum.
@@ -155,8 +158,6 @@ model::flags! {
 
     /// Other flags of Mesos that would be unsafe to ignore, and are refused.
     pub struct UnsupportedFlags {
-        /// Refused: not supported yet.
-        whitelist: Option<String>,
         modules: shared::RefusedModule,
         modules_dir: shared::RefusedModule,
         hooks: shared::RefusedModule,

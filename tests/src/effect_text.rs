@@ -253,6 +253,9 @@ fn status_text(status: &v1::TaskStatus) -> String {
     if status.source.is_some() {
         text += &format!(" {}", status.source().as_str_name());
     }
+    if status.healthy == Some(true) {
+        text += " healthy";
+    }
     if status.unreachable_time.is_some() {
         text += " with unreachable_time";
     }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use master::logic::{
-    CallId, Caller, Effect, Event, LinkId, OperatorAction, OperatorEvent, RegistryOperation, RegistryState,
-    SchedulerAction, SchedulerEvent, State, StreamId, WriteId,
+    CallId, Caller, CounterName, Effect, Event, LinkId, OperatorAction, OperatorEvent, RegistryOperation,
+    RegistryState, SchedulerAction, SchedulerEvent, State, StreamId, WriteId,
 };
 use model::{AgentId, FrameworkId, Instant};
 use wire::link::from_master::Body;
@@ -54,6 +54,25 @@ pub struct Scenario {
 }
 
 impl Scenario {
+    /// Prints the counters of removed agents, and of their operations.
+    pub fn show_removals(&mut self) {
+        let counters = &self.state.counters;
+        for (counter, key) in CounterName::ALL.iter().filter(|(_, key)| key.contains("_removals")) {
+            self.lines.push(format!("{key} {}", counters.get(*counter)));
+        }
+        for ((kind, state), count) in &counters.operations {
+            self.lines.push(format!("{} {} {count}", kind.as_str_name(), state.as_str_name()));
+        }
+    }
+
+    /// Prints the states in the stored statuses of each task.
+    pub fn show_statuses(&mut self) {
+        for task in self.state.tasks.values() {
+            let states = Vec::from_iter(task.statuses.iter().map(|status| status.state().as_str_name()));
+            self.lines.push(format!("{}: {}", task.id, states.join(", ")));
+        }
+    }
+
     /// A scenario with a newly elected master and an empty registry.
     pub fn new() -> Scenario {
         let now = Instant::from_micros(1_700_000_000_000_000);

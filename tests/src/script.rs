@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use master::logic::{
     Caller, Event, NetworkAction, NewNetwork, OperatorAction, SchedulerAction, StreamId, Subscription,
+    Whitelist,
 };
 use model::overview::OverlayNetwork;
 use model::time::parse_duration;
@@ -47,10 +48,15 @@ impl Scenario {
                 self.step(Event::StreamLost { stream });
             }
             ["agent", name, words @ ..] => self.command_agent(name, words),
+            ["the", "whitelist", "has", hosts @ ..] => {
+                self.step(Event::WhitelistChanged(Whitelist::of(hosts.iter().copied())));
+            }
             ["registry", "waits"] => self.registry_waits = true,
             ["registry", "writes"] => self.registry_writes(true),
             ["registry", "fails"] => self.registry_writes(false),
             ["show", "pings"] => self.verbose = true,
+            ["show", "removals"] => self.show_removals(),
+            ["show", "statuses"] => self.show_statuses(),
             ["operator", "tears", "down", name] => {
                 let framework = self.framework_id(name);
                 self.operator(OperatorAction::Teardown { framework });

@@ -295,6 +295,9 @@ impl Scenario {
             discovery: discovery(words).map(Box::new),
             ..Default::default()
         };
+        if let Some(last) = message.statuses.last_mut() {
+            last.healthy = words.contains(&"healthy").then_some(true);
+        }
         message.set_state(state(words[1]).into());
         let head = option(words, "head");
         if let Some(head) = head {

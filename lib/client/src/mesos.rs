@@ -40,7 +40,9 @@ api::responses! {
         attributes: BTreeMap<String, Value>,
         resources: ResourceSummary,
         used_resources: ResourceSummary,
-        /// What the master keeps for replicas, and no task uses now.
+        /// The part of that which the master keeps for replicas, and no task uses now.
+        used_by_holds: ResourceSummary,
+        /// The same from a master of 4c2d514bd, where it is in addition to `used_resources`.
         held_resources: ResourceSummary,
         /// Its parts, for the apps that the user may view.
         holds: Vec<Hold>,

@@ -111,9 +111,10 @@ pub fn describe_holds<'a>(agents: impl IntoIterator<Item = &'a Agent>) -> String
     let mut amounts = NamedAmounts::new();
     let mut apps = BTreeSet::new();
     for agent in agents {
-        let held = &agent.held_resources;
-        for name in held.0.keys().filter(|name| held.amount(name) > 0.0) {
-            *amounts.entry(name.clone()).or_default() += held.amount(name);
+        for held in [&agent.used_by_holds, &agent.held_resources] {
+            for name in held.0.keys().filter(|name| held.amount(name) > 0.0) {
+                *amounts.entry(name.clone()).or_default() += held.amount(name);
+            }
         }
         apps.extend(agent.holds.iter().map(|hold| hold.app.escape_debug().to_string()));
     }
@@ -171,6 +172,11 @@ mod tests {
         assert_eq!(agent.free_ports(), Ranges::one(81, 81));
 
         assert_eq!(describe_holds([&agent, &agent]), "; 120 MiB mem are held for /shop/db");
+        let newer: Agent = crate::view(&json!({
+            "resources": {"mem": 100}, "used_resources": {"mem": 70}, "used_by_holds": {"mem": 60},
+        }));
+        assert_eq!([newer.room("mem", &["*"]), newer.unused("mem", "*")], [30.0, 30.0]);
+        assert_eq!(describe_holds([&newer]), "; 60 MiB mem are held for other apps");
         agent.holds.clear();
         assert_eq!(describe_holds([&agent]), "; 60 MiB mem are held for other apps");
         assert_eq!(describe_holds([&Agent::default()]), "");

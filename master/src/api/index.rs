@@ -19,7 +19,7 @@ impl<'a> Index<'a> {
     pub fn of(view: &'a View) -> Index<'a> {
         let mut index = Index::default();
         for agent in view.agents.values() {
-            for (framework, used) in &agent.used {
+            for (framework, used) in agent.allocations() {
                 index.used.entry(framework).or_default().add(used);
             }
         }
@@ -30,7 +30,7 @@ impl<'a> Index<'a> {
         index
     }
 
-    /// Resources that a framework's tasks use.
+    /// Resources that a framework uses or holds.
     pub fn used(&self, framework: &FrameworkId) -> Resources {
         self.used.get(framework).cloned().unwrap_or_default()
     }

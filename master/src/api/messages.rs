@@ -69,9 +69,9 @@ pub fn agent_pid(agent: &AgentFacts) -> String {
     format!("slave(1)@{}", agent.address)
 }
 
-/// Sum of the resources that frameworks use on an agent.
+/// Sum of the resources that frameworks use or hold on an agent.
 pub fn used(agent: &Agent) -> Resources {
-    sum(agent.used.values())
+    sum(agent.allocations().map(|(_, resources)| resources))
 }
 
 pub fn offered(agent: &Agent) -> Resources {

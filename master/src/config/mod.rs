@@ -2,6 +2,7 @@
 
 mod sharing;
 mod unsupported;
+mod whitelist;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -25,6 +26,7 @@ use serving::client_limits;
 use serving::server::ServerLimits;
 
 pub use self::unsupported::refuse_unsupported;
+pub(crate) use self::whitelist::WhitelistFile;
 use crate::flags::Flags;
 use crate::logic::{ImageSharing, SecretShortage, Settings, check_subnet};
 use crate::rate_limits::RateLimits;
@@ -90,6 +92,7 @@ pub struct Config {
     pub(crate) rate_limits: RateLimits,
     /// `--acls`, if any.
     pub acls: Option<Arc<Acls>>,
+    pub(crate) whitelist: Option<Arc<WhitelistFile>>,
     /// Whether a new registry has no grants, instead of `everyone admin /`. Only servers can then make the first one.
     pub starts_closed: bool,
     pub libmesos: Libmesos,
@@ -186,6 +189,7 @@ impl Config {
             http_rate_limits: client_limits::RateLimits::from_flags(&flags.rate_limit)?,
             rate_limits: RateLimits::from_flags(flags)?,
             acls: Acls::load(flags.acls.non_empty())?,
+            whitelist: WhitelistFile::from_flags(flags)?.map(Arc::new),
             starts_closed: false,
             libmesos: libmesos(flags)?,
             authenticate_agents,
@@ -468,7 +472,8 @@ mod tests {
     #[test]
     fn all_invalid_flags_are_reported_together() {
         let refused =
-            with(&[("modules", "{}"), ("hooks", "x"), ("modules_dir", "/m"), ("whitelist", "")]).unwrap_err();
+            with(&[("modules", "{}"), ("hooks", "x"), ("modules_dir", "/m"), ("master_detector", "")])
+                .unwrap_err();
         let message = refused.to_string();
         assert!(message.contains("--modules={}") && message.contains("--hooks=x"), "{message}");
         assert_eq!(message.lines().count(), 3, "{message}");

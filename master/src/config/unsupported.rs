@@ -12,10 +12,6 @@ pub fn refuse_unsupported(values: &FlagValues) -> Result<(), BadFlag> {
 
 fn advice(name: &str) -> &'static str {
     match name {
-        "whitelist" => {
-            "not supported; leave the flag out, admit agents with --authenticate_agents, and keep offers away from one \
-             with `tepui agents deactivate`"
-        }
         "master_contender" | "master_detector" => {
             "modules are not supported; leave the flag out and elect the leader with --zk"
         }

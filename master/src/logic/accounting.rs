@@ -29,6 +29,8 @@ impl State {
         let agent = self.agents.get(id).ok_or("the agent is not registered")?;
         if !agent.is_active() {
             return Err(self.maintenance_obstacle(id).unwrap_or("the agent is not connected").into());
+        } else if let Some(problem) = agent.whitelist_problem() {
+            return Err(problem.text.into());
         } else if agent.silent_since.is_some() {
             return Err("the agent doesn't answer".into());
         } else if let Some(problem) = &agent.reported_problem

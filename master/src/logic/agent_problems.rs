@@ -23,8 +23,10 @@ pub(super) type HostProblems = BTreeMap<LinkId, Vec<Problem>>;
 
 /// Agents that are down, or can't run new tasks.
 pub(super) fn of_agents(state: &State) -> Vec<Problem> {
+    // A whitelist is meant to exclude some agents, but hardly all.
+    let excludes_all = state.agents.values().all(|agent| agent.unlisted_since.is_some());
     let registered = state.agents.values().filter_map(|agent| {
-        let problem = agent.problem()?;
+        let problem = if excludes_all { agent.obstacle() } else { agent.problem() }?;
         let id = &agent.facts.id;
         let host = &agent.facts.info.hostname;
         if agent.link.is_none() || agent.silent_since.is_some() {

@@ -148,10 +148,10 @@ pub(super) fn persist_gone(state: &mut State, agent: &AgentId, call: Option<Call
 /// Continues when the registry has stored that an agent is unreachable.
 pub(super) fn finish_unreachable(state: &mut State, agent: &AgentId, lost: Arc<LostAgent>) {
     state.counters.increment(CounterName::UnreachableCompleted);
-    if state.agents.contains(agent) {
-        state.counters.increment(CounterName::Removals);
-        state.counters.increment(CounterName::RemovalsUnhealthy);
-    } else if state.agents.recovered().contains(agent) {
+    state.counters.increment(CounterName::Removals);
+    state.counters.increment(CounterName::RemovalsUnhealthy);
+    // Mesos: an agent that hasn't returned after a failover counts here as well.
+    if state.agents.recovered().contains(agent) {
         state.counters.increment(CounterName::RecoveryRemovals);
     }
     let since = lost.since;

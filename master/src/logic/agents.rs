@@ -263,10 +263,12 @@ pub(super) fn add_registered_agent(
         silent_since: None,
         is_cut_off: false,
         reported_problem: None,
+        unlisted_since: None,
         is_out_of_disk: false,
         images: Default::default(),
         incarnation: registration.incarnation.clone(),
     });
+    super::whitelist::apply_to(state, agent);
 
     if link.is_some() {
         send_registered(state, agent);
@@ -289,6 +291,7 @@ pub(super) fn refresh(state: &mut State, agent: &AgentId, registration: &AgentRe
     }
     state.agents.update(agent, |row| row.total = registration.total.clone());
     if state.agents.describe(facts(registration, agent), &registration.incarnation) {
+        super::whitelist::apply_to(state, agent);
         state.touch_endpoints_on(agent);
         state.publish(|state| state.agents.get(agent).cloned().map(OperatorEvent::AgentChanged));
     }

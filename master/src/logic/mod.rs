@@ -75,6 +75,7 @@ mod validate;
 mod vips;
 mod volumes;
 mod watch;
+mod whitelist;
 
 use model::{Instant, Moment, Timestamp};
 
@@ -131,6 +132,7 @@ pub use volumes::{
 };
 pub use volumes::{ForgottenVolume, Inventory, StoredVolumes, VolumeChanges, VolumeTable};
 pub use watch::OperatorEvent;
+pub use whitelist::Whitelist;
 
 use calls::{OperatorCall, SchedulerCall};
 use state::Phase;
@@ -213,6 +215,7 @@ impl State {
             }
             Event::ImagesHeld { link, images } => images::on_held(self, link, images),
             Event::ClusterServers(servers) => networks::isolation::on_servers(self, *servers),
+            Event::WhitelistChanged(whitelist) => whitelist::on_changed(self, whitelist),
             Event::Pong { link, problem } => pings::on_pong(self, link, problem),
             Event::HostProblems { link, problems } => problems::on_host_problems(self, link, problems),
             Event::LinkSilence { link, since } => problems::on_link_silence(self, link, since),

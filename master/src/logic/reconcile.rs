@@ -6,7 +6,7 @@ use wire::v1::task_status::Reason;
 
 use super::endpoints::has_readiness_gate;
 use super::state::State;
-use super::status::{StatusUpdate, master_status, task_status, time_info};
+use super::status::{StatusUpdate, add_last_findings, master_status, task_status, time_info};
 use super::tables::{Framework, Task, TaskKey, tasks_of};
 
 const LATEST: &str = "Reconciliation: Latest task state";
@@ -103,16 +103,6 @@ fn known_status(state: &State, framework: &Framework, task: &Task) -> v1::TaskSt
     let update = StatusUpdate::new(task.sent_state, Reason::Reconciliation, LATEST);
     let mut status = task_status(state.now.wall, framework, task, update);
     super::restore::add_facts(state, framework, task, &mut status);
-    // A task that has returned with its agent still has the master's UNREACHABLE or LOST status, which lacks these fields.
-    let is_absence = |status: &v1::TaskStatus| {
-        status.uuid.is_none()
-            && matches!(status.state(), v1::TaskState::TaskUnreachable | v1::TaskState::TaskLost)
-    };
-    if let Some(last) = task.statuses.iter().rfind(|status| !is_absence(status)) {
-        status.healthy = last.healthy;
-        status.check_status.clone_from(&last.check_status);
-        status.container_status.clone_from(&last.container_status);
-        status.executor_id = status.executor_id.or_else(|| last.executor_id.clone());
-    }
+    add_last_findings(task, &mut status);
     status
 }

@@ -17,7 +17,7 @@ use super::history::ReportedEnds;
 use super::ids::{LaunchId, LinkId, launch_field};
 use super::report::{AgentReport, ReportedTask};
 use super::state::State;
-use super::status::{StatusUpdate, task_status};
+use super::status::{StatusUpdate, add_last_findings, task_status};
 use super::tables::{LaunchKey, Task, TaskKey};
 use super::{agents, executors, frameworks, history, offers, operations, pings, tasks, unreachable_queue};
 
@@ -323,7 +323,9 @@ fn returned_status(state: &State, key: &TaskKey, task_state: TaskState) -> Optio
     let task = state.tasks.get(key)?;
     let framework = state.frameworks.get(&key.framework)?;
     let update = StatusUpdate::new(task_state, Reason::AgentReregistered, "The task's agent reregistered");
-    Some(task_status(state.now.wall, framework, task, update))
+    let mut status = task_status(state.now.wall, framework, task, update);
+    add_last_findings(task, &mut status);
+    Some(status)
 }
 
 /// The last launch of a task that terminated on this agent, if it is still among the completed tasks of its framework.
@@ -344,20 +346,20 @@ pub(super) fn is_over(state: &State, agent: &AgentId, launch: &LaunchKey, report
         .is_some_and(|ended| ended.latest_state != reported || is_end_known(ended, launch.id))
 }
 
-/// Builds the row of a reported task. `lost` is its former unreachable row, whose statuses and kill request are kept.
+/// Builds the row of a reported task. `lost` is its former unreachable row, whose kill request is kept. Mesos: the
+/// statuses are the agent's, so that of its absence is gone.
 pub(super) fn reported_task(agent: &AgentId, report: ReportedTask, lost: Option<Task>) -> Task {
     // A new leader doesn't know the task's readiness. The task counts as ready until its scheduler reports again.
     let has_gate = has_readiness_gate(&report.info);
     let is_withheld = has_gate && lost.as_ref().is_some_and(|task| task.is_withheld);
     let is_readiness_assumed = has_gate && lost.as_ref().is_none_or(|task| task.is_readiness_assumed);
-    let (statuses, kill) = lost.map_or((report.statuses, None), |task| (task.statuses, task.kill));
     let launch = LaunchKey { task: report.key, id: report.launch };
     Task {
         latest_state: report.latest_state,
         sent_state: report.unacknowledged.unwrap_or(report.latest_state),
         unacknowledged: report.uuid,
-        statuses,
-        kill,
+        statuses: report.statuses,
+        kill: lost.and_then(|task| task.kill),
         is_reported: true,
         is_withheld,
         is_readiness_assumed,

@@ -124,6 +124,8 @@ pub struct State {
     pub secrets: Secrets,
     /// The ACL file, which the service sets, and the grants as the registry has them.
     pub policy: AccessPolicy,
+    /// The service sets the first one before the election.
+    pub whitelist: super::Whitelist,
     pub counters: MasterCounters,
 
     pub(crate) allocator: Allocator,
@@ -201,6 +203,7 @@ impl State {
             replicas: Default::default(),
             secrets: Default::default(),
             policy: Default::default(),
+            whitelist: Default::default(),
             counters: Default::default(),
             writes: Default::default(),
             subscribers: Default::default(),

@@ -58,6 +58,15 @@ pub(super) fn task_status(
     v1::TaskStatus { executor_id, ..master_status(now, framework, &task.id, Some(&task.agent), update) }
 }
 
+/// Copies the health, check results and container of a task's newest status.
+pub(super) fn add_last_findings(task: &Task, status: &mut v1::TaskStatus) {
+    let Some(last) = task.statuses.last() else { return };
+    status.healthy = last.healthy;
+    status.check_status.clone_from(&last.check_status);
+    status.container_status.clone_from(&last.container_status);
+    status.executor_id = status.executor_id.take().or_else(|| last.executor_id.clone());
+}
+
 pub fn time_info(at: Timestamp) -> v1::TimeInfo {
     v1::TimeInfo { nanoseconds: at.micros().saturating_mul(1000) }
 }

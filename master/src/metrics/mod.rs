@@ -180,7 +180,14 @@ impl ResourceSums {
         let mut sums = ResourceSums::default();
         for agent in view.agents.values() {
             agent.total.iter().for_each(|resource| sums.total.add(resource));
-            agent.used.values().flatten().for_each(|resource| sums.used.add(resource));
+            let allocated = agent.allocations().flat_map(|(_, resources)| resources);
+            allocated.filter(|resource| !resource.kind.shared).for_each(|resource| sums.used.add(resource));
+            // Mesos: a shared volume counts once, however many frameworks use it.
+            for volume in agent.total.iter().filter(|resource| resource.kind.shared) {
+                if agent.used.values().any(|used| used.has_volume(volume)) {
+                    sums.used.add(volume);
+                }
+            }
             agent.offers.values().flatten().for_each(|resource| sums.offered.add(resource));
         }
         sums

@@ -164,6 +164,7 @@ async fn run_term(
     state.secrets.keys =
         Arc::new(registry_secrets::load_keys(&context.about.config, !contents.secrets.is_empty()));
     state.policy.acls.clone_from(&context.about.config.acls);
+    state.whitelist = context.about.config.whitelist.as_ref().map(|file| file.last()).unwrap_or_default();
 
     let registrar = registrar::RegistrarContext {
         store,

@@ -40,6 +40,7 @@ mod transfers;
 mod tunnels;
 mod view_reclaimer;
 mod wakeups;
+mod whitelist_watch;
 
 use std::sync::Arc;
 
@@ -137,6 +138,9 @@ pub fn start(
         let transfers = Transfers { handle: handle.clone(), tunnels: api.tunnels.clone() };
         background_tasks.spawn(operations::run(transfers.clone(), api.operations.clone()));
         background_tasks.spawn(backup_timer::run(transfers, config.backup_target.clone()));
+        if let Some(file) = &config.whitelist {
+            background_tasks.spawn(whitelist_watch::run(file.clone(), handle.clone()));
+        }
         background_tasks.spawn(older_volumes::run(handle.clone(), api.tunnels.clone()));
 
         let (stop, stopped) = oneshot::channel();

@@ -89,10 +89,10 @@ pub const DERIVED: &[Derived] = &[
         "the server sets it, because its gateway and service discovery depend on the value",
     ),
     Derived(
-        "allowed_devices containerizer_path csi_plugin_config_dir default_container_image
-         default_container_info docker_local_archives_dir enforce_container_ports hooks
+        "containerizer_path csi_plugin_config_dir default_container_image
+         docker_local_archives_dir enforce_container_ports hooks
          master_contender master_detector modules modules_dir plugin_conf plugin_dir registry_strict
-         resource_provider_config_dir seccomp_profile_name secret_resolver whitelist xfs_kill_containers",
+         resource_provider_config_dir secret_resolver xfs_kill_containers",
         "tepui doesn't support it; leave the flag out",
     ),
 ];
@@ -119,7 +119,8 @@ pub const AGENT: Part = Part {
         network_cni_config_dir network_cni_plugins_dir network_cni_root_dir_persist nvidia_gpu_devices
         pulls_keep_min_free_disk reconfiguration_policy registration_backoff_factor registry_ca_file registry_mirrors
         registry_token_services resources runtime_dir sandbox_directory strict switch_user task_devices task_overhead
-        user_namespace_ids volume_trash_retention vxlan_port host_access host_check internal_port_clients",
+        user_namespace_ids volume_trash_retention vxlan_port host_access host_check internal_port_clients
+        allowed_devices default_container_info seccomp_config_dir seccomp_profile_name",
     derived: &[
         Derived("advertise_port port", "--agent_port sets the agent's port"),
         Derived("recover", "the server always reconnects to its tasks; `tepui agents drain` stops them"),
@@ -137,7 +138,7 @@ pub const MASTER: Part = Part {
         offer_constraints_re2_max_program_size offer_timeout publish_per_framework_metrics quota_for_subroles
         rate_limits recovery_agent_removal_limit registry_fetch_timeout registry_gc_interval registry_max_agent_age
         registry_max_agent_count registry_store_timeout require_agent_domain roles root_submissions virtual_addresses
-        weights zk_session_timeout",
+        weights whitelist zk_session_timeout",
     derived: &[
         Derived("advertise_port port", "--master_port sets the master's port"),
         Derived("filter_gpu_resources", "the server sets it from --gpu_scheduling_behavior"),

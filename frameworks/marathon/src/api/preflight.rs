@@ -80,6 +80,7 @@ impl AgentState {
         let used = read_resources([&agent["used_resources_full"]]).allocated_to(None);
         let mut free = read_resources([&agent["unreserved_resources_full"]]);
         free.subtract_up_to(&used);
+        // Only a master of 4c2d514bd lists holds apart from the used resources.
         let held = agent["held_resources"].as_object().into_iter().flatten();
         let held = held
             .filter_map(|(name, amount)| Some(Resource::scalar(name, Milli::from_f64(amount.as_f64()?)?)));

@@ -28,9 +28,10 @@ fn has_waiting_app(view: &View) -> bool {
     waiting.filter_map(|app| app.record.active.as_ref()).any(|goal| goal.count == Count::All)
 }
 
-/// The deactivated agents in the master's `/slaves`.
+/// The deactivated agents in the master's `/slaves`, and those that its `--whitelist` lacks.
 fn read(response: &Value) -> Vec<AgentId> {
     let agents = response["slaves"].as_array().into_iter().flatten();
-    let deactivated = agents.filter(|agent| agent["deactivated"] == true);
+    let deactivated =
+        agents.filter(|agent| agent["deactivated"] == true || agent["outside_whitelist"] == true);
     deactivated.filter_map(|agent| agent["id"].as_str()).map(AgentId::new).collect()
 }

@@ -66,9 +66,9 @@ pub fn slave(o: &mut Object<'_>, agent: &Agent, whole: &Agent) {
     o.resources("used_resources", &messages::used(whole));
     o.resources("offered_resources", &messages::offered(whole));
     o.resources_by_role("", &agent.total, |o, name, resources| o.resources(name, resources));
-    // Not in Mesos.
+    // Not in Mesos. `held_resources` must stay absent: clients of 4c2d514bd add it to `used_resources`.
     if !whole.holds.is_empty() {
-        o.resources("held_resources", &whole.held());
+        o.resources("used_by_holds", &whole.held());
         o.objects("holds", &agent.holds, |o, (id, held)| {
             o.text("app", &id.key.app);
             o.text("role", held.allocated_role().map_or("*", model::Role::as_str));
@@ -89,7 +89,10 @@ pub fn slave(o: &mut Object<'_>, agent: &Agent, whole: &Agent) {
 
     o.text("version", &facts.version);
     o.texts("capabilities", &facts.capabilities);
-    o.text_if("problem", agent.problem().map(|problem| problem.text).as_deref());
+    o.text_if("problem", agent.obstacle().map(|problem| problem.text).as_deref());
+    if agent.unlisted_since.is_some() {
+        o.value("outside_whitelist", true);
+    }
     if agent.is_out_of_disk {
         o.value("out_of_disk", true);
     }

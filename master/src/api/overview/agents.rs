@@ -47,7 +47,7 @@ fn rows(view: &View) -> impl Iterator<Item = Row<'_>> {
         total: Amounts::of(&agent.total),
         used: Amounts::sum(agent.used.values()),
         tasks: 0,
-        problem: agent.problem(),
+        problem: agent.obstacle(),
         maintenance: None,
     });
 

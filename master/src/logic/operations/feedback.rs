@@ -193,7 +193,8 @@ pub(in crate::logic) fn on_framework_removed(state: &mut State, framework: &Fram
     }
 }
 
-/// Removes the operations of an agent that is unreachable or gone. Mesos: each gets a status, also a finished one.
+/// Removes the operations of an agent that is unreachable or gone. Mesos: each gets a status and counts in
+/// the metrics, also a finished one.
 pub(in crate::logic) fn on_agent_removed(state: &mut State, agent: &AgentId) {
     let (result, why) = if state.agents.gone().contains_key(agent) {
         (OperationState::OperationGoneByOperator, "Agent has been marked gone")
@@ -203,9 +204,7 @@ pub(in crate::logic) fn on_agent_removed(state: &mut State, agent: &AgentId) {
         (OperationState::OperationUnreachable, "Agent was removed")
     };
     for (key, row) in state.operations.on(agent) {
-        if row.is_pending() {
-            state.counters.operation(row.message.info.r#type(), result);
-        }
+        state.counters.operation(row.message.info.r#type(), result);
         send(state, &row, row.status(result, Some(why)));
         remove(state, &key);
     }

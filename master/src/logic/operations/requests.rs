@@ -72,12 +72,18 @@ pub(in crate::logic) fn of_framework(
     let key = start(state, &offer.agent, Some(framework), operation, total);
 
     if let (Type::GrowVolume | Type::ShrinkVolume, [step]) = (kind, steps.as_slice()) {
-        // Mesos: the same ACCEPT can't use a resized volume, and the next offer lacks the disk that it has freed.
+        // Mesos: the same ACCEPT can't use a resized volume, or the disk that it has freed.
         offer.resources.subtract_up_to(&step.given);
-        let freed = step.given.filter(|resource| resource.volume_id().is_none());
-        state.use_resources(&offer.agent, framework, &freed);
+
+        // Mesos: the next offer has the freed disk, less the disk of that kind which the ACCEPT has left unused.
+        let mut withheld = step.given.filter(|resource| resource.volume_id().is_none());
+        let mut offered = withheld.clone();
+        offered.subtract_up_to(&offer.resources);
+        withheld.subtract_up_to(&offered);
+
+        state.use_resources(&offer.agent, framework, &withheld);
         if let Some(row) = state.operations.get_mut(&key) {
-            row.held = freed;
+            row.held = withheld;
         }
     }
     state.allocator.request_round();

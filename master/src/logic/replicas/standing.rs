@@ -11,7 +11,12 @@ use super::holds::may_hold;
 use crate::logic::state::State;
 use crate::logic::tables::{Agent, DrainPhase, ReplicaId};
 
-/// Whether only a deactivation could keep tasks off a registered agent.
+/// Whether an operator keeps new work off an agent.
+fn is_closed(agent: &Agent) -> bool {
+    agent.deactivation.is_some() || agent.unlisted_since.is_some()
+}
+
+/// Whether only an operator could keep tasks off a registered agent.
 fn is_working(state: &State, agent: &Agent) -> bool {
     let id = &agent.facts.id;
     // A full disk still has the files of its replicas, so it is no reason to leave.
@@ -24,7 +29,7 @@ pub(super) fn standing_of(state: &State, id: &AgentId) -> AgentStanding {
     match state.agents.get(id) {
         None if state.agents.recovered().contains(id) => AgentStanding::Away,
         None => AgentStanding::Unreachable,
-        Some(agent) if agent.deactivation.is_some() => AgentStanding::Closed,
+        Some(agent) if is_closed(agent) => AgentStanding::Closed,
         Some(agent) if is_working(state, agent) => AgentStanding::Open,
         Some(_) => AgentStanding::Away,
     }
@@ -37,7 +42,7 @@ fn is_movable(replica: &ReplicaId) -> bool {
 
 /// Whether an agent is closed, but lets a replica return.
 pub(super) fn may_return(state: &State, id: &AgentId, replica: &ReplicaId) -> bool {
-    let Some(agent) = state.agents.get(id).filter(|agent| agent.deactivation.is_some()) else { return false };
+    let Some(agent) = state.agents.get(id).filter(|agent| is_closed(agent)) else { return false };
 
     is_working(state, agent)
         && agent.drain().is_none_or(|drain| drain.phase == DrainPhase::Moving && is_movable(replica))

@@ -19,7 +19,7 @@ use super::{find_followers, growth, move_followers, set_followers, used_root};
 use crate::logic::{
     AgentRegistration, AgentReport, CallId, Caller, DrainPhase, Effect, Event, LinkId, MaintenanceAction,
     OperatorAction, RegistryState, ReportedTask, RoleAction, RoleQuota, SchedulerAction, SchedulerEvent,
-    State, StreamId, Subscription, TaskKey, TeamRequest, fixture,
+    State, StreamId, Subscription, TaskKey, TeamRequest, Whitelist, fixture,
 };
 use crate::view::{ClientView, View};
 
@@ -299,6 +299,47 @@ fn only_the_replica_gets_the_room_and_root_of_its_crashed_task() {
     let roots: Vec<&str> = cluster.state.tasks.values().filter_map(|task| used_root(task)).collect();
     assert_eq!(roots, [root.as_str()]);
     assert!(cluster.held().is_empty() && cluster.released.is_empty());
+}
+
+#[test]
+fn a_host_outside_the_whitelist_takes_only_its_own_replicas() {
+    let mut cluster = Cluster::new();
+    cluster.step(Event::WhitelistChanged(Whitelist::of(["other"])));
+
+    cluster.crash(MARATHON, "db1");
+
+    assert_eq!(cluster.db().standing, AgentStanding::Closed);
+    assert!(cluster.launch(MARATHON, "db2", DB, replica(1, "v1")));
+}
+
+#[test]
+fn a_whitelist_is_a_problem_only_if_it_excludes_all_agents() {
+    let mut cluster = Cluster::new();
+    cluster.step(Event::AgentRegisters { link: LinkId(2), registration: fixture::registration(2).into() });
+
+    for (hosts, count) in [(["a2"], 0), (["10.9.0.2"], 2)] {
+        cluster.step(Event::WhitelistChanged(Whitelist::of(hosts)));
+
+        assert_eq!(cluster.state.problems().len(), count, "{hosts:?}");
+        let obstacle = cluster.state.agents.get(AGENT).unwrap().obstacle().unwrap();
+        assert_eq!(obstacle.text, "its host name a1 is not in the master's --whitelist");
+    }
+}
+
+#[test]
+fn clients_see_held_resources_as_used_once() {
+    let mut cluster = Cluster::new();
+    let read = |cluster: &Cluster| {
+        let view = View::of(&cluster.state);
+        let agent_sum = crate::api::messages::used(view.agents.get(AGENT).unwrap());
+        (agent_sum, crate::api::index::Index::of(&view).used(&MARATHON.into()))
+    };
+    let while_running = read(&cluster);
+
+    cluster.crash(MARATHON, "db1");
+
+    assert_eq!(read(&cluster), while_running);
+    assert_eq!(while_running.1.allocated_to(None), parse(DB));
 }
 
 #[test]

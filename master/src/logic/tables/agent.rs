@@ -71,6 +71,8 @@ pub struct Agent {
     pub is_cut_off: bool,
     /// The reported reason why the agent can't run new tasks, if any.
     pub reported_problem: Option<AgentProblem>,
+    /// Since when `--whitelist` lacks its host.
+    pub unlisted_since: Option<Timestamp>,
     /// Whether its disk is too full even for the tasks whose volumes it has.
     pub is_out_of_disk: bool,
     /// The images that it used last.
@@ -92,6 +94,12 @@ impl Agent {
         unused
     }
 
+    /// What frameworks use or hold, in parts. Mesos has no holds, so its clients must see them as used.
+    pub fn allocations(&self) -> impl Iterator<Item = (&FrameworkId, &Resources)> {
+        let held = self.holds.iter().map(|(replica, held)| (&replica.framework, held));
+        self.used.iter().chain(held)
+    }
+
     /// The sum of its holds.
     pub fn held(&self) -> Resources {
         self.holds.values().flatten().cloned().collect()
@@ -108,6 +116,17 @@ impl Agent {
             return self.disconnected.map(|since| AgentProblem::disconnected(since.wall));
         }
         self.silent_since.map(AgentProblem::silent).or_else(|| self.reported_problem.clone())
+    }
+
+    /// Its problem, or else that `--whitelist` lacks it, which an operator may have intended.
+    pub fn obstacle(&self) -> Option<AgentProblem> {
+        self.problem().or_else(|| self.whitelist_problem())
+    }
+
+    pub fn whitelist_problem(&self) -> Option<AgentProblem> {
+        let since = self.unlisted_since?;
+        let text = format!("its host name {} is not in the master's --whitelist", self.facts.info.hostname);
+        Some(AgentProblem { since, text })
     }
 
     /// Whether the used and offered resources exceed the total. Only the agent's own report can cause that.

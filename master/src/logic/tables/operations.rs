@@ -21,7 +21,7 @@ pub struct OperationKey {
 pub struct Operation {
     /// As GET_OPERATIONS shows it. Its resources have the format of RESERVATION_REFINEMENT.
     pub message: v1::Operation,
-    /// Disk that a framework's SHRINK_VOLUME frees. It counts as used by the framework while the operation is pending.
+    /// The part of the disk that a framework's SHRINK_VOLUME frees, and that the next offer lacks. It counts as used by the framework while the operation is pending.
     pub(in crate::logic) held: Resources,
     /// The operator's call that waits for the agent.
     pub(in crate::logic) call: Option<CallId>,

@@ -60,7 +60,8 @@ fn unreachable_instances_are_a_fallback_and_return_with_their_agent() {
     cluster.status(101, "t1", TaskRunning, Some(false));
     assert_eq!(cluster.table(1), "11.0.0.1:80 = 10.9.0.2:31002 (10.9.0.1:31001)");
     cluster.status(101, "t1", TaskRunning, Some(true));
-    cluster.report(202, &[checked("t2", 31_002)]);
+    let status = v1::TaskStatus { state: TaskRunning.into(), healthy: Some(true), ..Default::default() };
+    cluster.report(202, &[v1::Task { statuses: vec![status], ..checked("t2", 31_002) }]);
     assert_eq!(cluster.table(1), BOTH);
 }
 
