@@ -55,7 +55,8 @@ struct Compiled {
 }
 
 impl SeccompProfiles {
-    /// Mesos: the agent doesn't start with an unusable default profile.
+    /// Mesos: the agent doesn't start with an invalid default profile. It does with one under which no command runs, since
+    /// tasks may name others.
     pub(super) fn from_flags(flags: &Flags, isolators: &Isolators) -> Result<SeccompProfiles, BadFlag> {
         let mut profiles = SeccompProfiles { directory: flags.seccomp_config_dir.path(), ..Self::default() };
         let flag = &flags.seccomp_profile_name;
@@ -65,7 +66,10 @@ impl SeccompProfiles {
         }
 
         let file = profiles.read(name).map_err(|error| flag.invalid(error))?;
-        profiles.compile(&file, &Capability::defaults()).map_err(|error| flag.invalid(error))?;
+        match profiles.compile(&file, &Capability::defaults()) {
+            Ok(_) | Err(SeccompError::Unusable { why: ProfileError::DeniesInit(_), .. }) => {}
+            Err(error) => return Err(flag.invalid(error)),
+        }
         profiles.default = Some(file);
         Ok(profiles)
     }

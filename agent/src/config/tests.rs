@@ -182,6 +182,8 @@ fn an_unusable_profile_device_or_default_container_prevents_startup() {
         let message = with(flags).unwrap_err().to_string();
         assert!(message.contains(cause), "{message}");
     }
+    std::fs::write(directory.path().join("closed"), r#"{"defaultAction": "SCMP_ACT_ERRNO"}"#).unwrap();
+    assert!(with(&[profiles, ("seccomp_profile_name", "closed")]).is_ok());
     assert!(with(&[profiles, ("allowed_devices", ""), ("default_container_info", "")]).is_ok());
 }
 

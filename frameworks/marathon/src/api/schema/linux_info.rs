@@ -41,7 +41,7 @@ fn read_seccomp(field: &Field<'_>) -> Option<Seccomp> {
 fn read_ipc(field: &Field<'_>) -> Option<IpcInfo> {
     field.object()?;
     let modes = [("PRIVATE", IpcMode::Private), ("SHARE_PARENT", IpcMode::ShareParent)];
-    let mode = field.get("mode").required("PRIVATE or SHARE_PARENT").word(&modes)?;
+    let mode = field.get("mode").required("a mode is needed: PRIVATE or SHARE_PARENT").word(&modes)?;
     let shm_size = field.get("shmSize").whole();
 
     if mode == IpcMode::ShareParent && shm_size.is_some() {

@@ -1,5 +1,5 @@
 //! The JSON of a profile, in Docker's format. As in Docker, keys may have any case, null counts as missing, and unknown
-//! keys are ignored, unless they have a list. [`normalized`] prepares a document for these types.
+//! keys with a text are ignored. [`normalized`] prepares a document for these types.
 
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -10,18 +10,11 @@ use crate::spec::Capability;
 /// The largest error number that a filter can return.
 const MAX_ERRNO: u32 = 4095;
 const ARGUMENT_COUNT: u32 = 6;
-/// The keys that may have a list. Another one is a typo, which would drop rules or conditions without a word.
-const LISTS: [&str; 10] = [
-    "arches",
-    "architectures",
-    "archmap",
-    "args",
-    "caps",
-    "comment",
-    "flags",
-    "names",
-    "subarchitectures",
-    "syscalls",
+/// The keys whose value needn't be text. Another such key is a typo, which would drop rules or conditions without a word.
+#[rustfmt::skip]
+const STRUCTURE_KEYS: [&str; 17] = [
+    "arches", "architectures", "archmap", "args", "caps", "comment", "defaulterrnoret", "errnoret", "excludes", "flags",
+    "includes", "index", "names", "subarchitectures", "syscalls", "value", "valuetwo",
 ];
 
 #[derive(Debug, Default, Deserialize)]
@@ -160,13 +153,22 @@ pub(super) fn normalized(value: Value) -> Result<Value, String> {
             let mut result = Map::new();
             for (key, value) in fields.into_iter().filter(|(_, value)| !value.is_null()) {
                 let name = key.to_ascii_lowercase();
-                if value.is_array() && !LISTS.contains(&name.as_str()) {
-                    return Err(format!("it has an unknown list '{}'", key.escape_debug()));
+                if !value.is_string() && !STRUCTURE_KEYS.contains(&name.as_str()) {
+                    return Err(format!("it has an unknown key '{}'", key.escape_debug()));
                 }
                 result.insert(name, normalized(value)?);
             }
             Ok(result.into())
         }
         other => Ok(other),
+    }
+}
+
+/// Refuses names that no system call or architecture can have. Unknown ones may be newer than our tables.
+pub(super) fn check_names<'a>(kind: &str, names: impl IntoIterator<Item = &'a String>) -> Result<(), String> {
+    let is_word = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    match names.into_iter().find(|name| !is_word(name)) {
+        Some(name) => Err(format!("Unrecognized {kind} '{}'", name.escape_debug())),
+        None => Ok(()),
     }
 }

@@ -171,6 +171,8 @@ impl CallGroup {
             (false, false) => return Err("it has both 'name' and 'names'".to_owned()),
             (true, true) => return Err("its 'names' are missing or empty".to_owned()),
         };
+        format::check_names("syscall", &names)?;
+        format::check_names("architecture", entry.includes.arches.iter().chain(&entry.excludes.arches))?;
         // Docker ignores unknown names, and Mesos refuses them. Only here would a typo leave the call allowed.
         if default.allows()
             && !verdict.allows()
@@ -233,6 +235,7 @@ fn architectures(document: &Document) -> Result<Vec<Architecture>, String> {
             listed.extend(&family.others);
         }
     }
+    format::check_names("architecture", all.iter().copied())?;
     if let Some(name) = all.iter().find(|name| !name.starts_with("SCMP_ARCH_")) {
         return Err(format!("Unexpected architecture: '{}'", name.escape_debug()));
     }

@@ -170,7 +170,9 @@ fn an_unusable_profile_is_refused_with_the_cause() {
     let many = |count: u64| Vec::from_iter((0..count).map(|value| equals(0, value)));
     let cases = [
         (json!({}), "no 'defaultAction'"),
-        (json!({"defaultAction": ALLOW, "syscall": []}), "unknown list 'syscall'"),
+        (json!({"defaultAction": ALLOW, "syscall": []}), "unknown key 'syscall'"),
+        (entry(json!({"name": "mount", "action": ALLOW, "include": {}})), "unknown key 'include'"),
+        (entry(json!({"names": ["read, write"], "action": ALLOW})), "Unrecognized syscall 'read, write'"),
         (json!("text"), "expected an object"),
         (json!({"defaultAction": "ALLOW"}), "Unknown syscall action: 'ALLOW'"),
         (json!({"defaultAction": ERRNO, "defaultErrnoRet": 70_000}), "above 4095"),
