@@ -189,7 +189,7 @@ impl Config {
             http_rate_limits: client_limits::RateLimits::from_flags(&flags.rate_limit)?,
             rate_limits: RateLimits::from_flags(flags)?,
             acls: Acls::load(flags.acls.non_empty())?,
-            whitelist: WhitelistFile::from_flags(flags)?.map(Arc::new),
+            whitelist: WhitelistFile::from_flags(flags).map(Arc::new),
             starts_closed: false,
             libmesos: libmesos(flags)?,
             authenticate_agents,

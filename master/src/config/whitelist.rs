@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use locking::lock;
-use model::flags::BadFlag;
 
 use crate::flags::Flags;
 use crate::logic::Whitelist;
@@ -21,14 +20,12 @@ pub(crate) struct WhitelistFile {
 }
 
 impl WhitelistFile {
-    /// Unlike Mesos, which would offer all agents, a master doesn't start if it can't read the file.
-    pub(super) fn from_flags(flags: &Flags) -> Result<Option<WhitelistFile>, BadFlag> {
+    /// Until the file can be read, no agent is offered, where Mesos would offer all. The service logs the error.
+    pub(super) fn from_flags(flags: &Flags) -> Option<WhitelistFile> {
         // Mesos: `*` is the older way to allow all agents.
-        let Some(path) = flags.whitelist.path().filter(|path| path != Path::new("*")) else {
-            return Ok(None);
-        };
-        let last = read(&path).map_err(|why| flags.whitelist.invalid(why))?;
-        Ok(Some(WhitelistFile { path, last: Mutex::new(last) }))
+        let path = flags.whitelist.path().filter(|path| path != Path::new("*"))?;
+        let last = read(&path).unwrap_or_else(|_| Whitelist::of([]));
+        Some(WhitelistFile { path, last: Mutex::new(last) })
     }
 
     /// Reads the file again. Mesos: after an error the last list stays in force. Blocks.
@@ -83,5 +80,17 @@ mod tests {
 
         assert!(file.refresh().unwrap_err().contains("hosts: can't be read"));
         assert_eq!(file.last(), Whitelist::of(["a1"]));
+    }
+
+    #[test]
+    fn a_file_that_is_missing_at_the_start_allows_no_agent() {
+        let first_list = |path: &str| {
+            let mut flags = Flags::from(&model::flags::FlagValues::default());
+            flags.whitelist.set(path);
+            WhitelistFile::from_flags(&flags).map(|file| file.last())
+        };
+
+        assert_eq!(first_list("/nonexistent"), Some(Whitelist::of([])));
+        assert_eq!(first_list("*"), None);
     }
 }

@@ -23,7 +23,7 @@ pub(super) async fn run(file: Arc<WhitelistFile>, handle: Handle) {
         if let Some(why) = &error
             && error != last_error
         {
-            tracing::error!("--whitelist keeps its last content: {why}");
+            tracing::error!("--whitelist keeps its last list, or else allows no agent: {why}");
         }
         last_error = error;
 
