@@ -22,7 +22,7 @@ mod endpoints;
 mod event;
 mod executors;
 #[cfg(test)]
-mod fixture;
+pub(crate) mod fixture;
 mod frameworks;
 mod grants;
 mod history;

@@ -239,3 +239,42 @@ fn registrar(snapshot: &mut Snapshot, inputs: &MetricInputs, view: &View) {
     snapshot.timer("registrar/state_fetch_ms", &timings.fetch);
     snapshot.timer("registrar/state_store_ms", &timings.store);
 }
+
+#[cfg(test)]
+mod tests {
+    use model::{Resources, Role};
+
+    use super::*;
+    use crate::logic::{Event, LinkId, State, fixture};
+
+    #[test]
+    fn a_shared_volume_counts_once_as_used() {
+        let json = r#"[{"name": "disk", "type": "SCALAR", "scalar": {"value": 64}, "shared": {},
+            "reservations": [{"type": "STATIC", "role": "db"}],
+            "disk": {"persistence": {"id": "v"}, "volume": {"container_path": "data", "mode": "RW"}}}]"#;
+        let volume = Resources::from_wire(&wire::json::list_from_slice(json.as_bytes()).unwrap()).unwrap();
+        let used = volume.allocated_to(Some(&Role::new("db").unwrap()));
+
+        let mut state = State::new(fixture::settings(), 1, Moment::ZERO);
+        let registration = fixture::registration(1).into();
+        let mut effects = Vec::new();
+        state.step(Moment::ZERO, Event::Elected(Box::default()), &mut effects);
+        state.step(Moment::ZERO, Event::AgentRegisters { link: LinkId(1), registration }, &mut effects);
+        for effect in std::mem::take(&mut effects) {
+            if let crate::logic::Effect::Persist { write_id, .. } = effect {
+                state.step(Moment::ZERO, Event::Persisted { write_id, done: true }, &mut effects);
+            }
+        }
+        let mut agent = (**state.agents.values().next().unwrap()).clone();
+        agent.total = volume;
+        agent.used = ["f", "g"].map(|framework| (framework.into(), used.clone())).into();
+        let view = View {
+            agents: [(agent.facts.id.clone(), Arc::new(agent))].into_iter().collect(),
+            ..View::default()
+        };
+
+        let sums = ResourceSums::of(&view);
+
+        assert_eq!(sums.used.both_kinds(3), Milli::from_millis(64_000));
+    }
+}
