@@ -11,9 +11,8 @@ const GUARDED: [&str; 6] = ["cap-add", "device", "pid", "ipc", "privileged", "se
 
 /// Adds an error for each new or replaced service whose privileges all of its eligible agents refuse.
 pub(crate) fn check(facts: &Facts, plan: &Plan, findings: &mut Findings) -> Step<()> {
-    let agents = &facts.agents;
     let replaced = plan.steps().filter(|(_, action)| action.replaces());
-    let (objects, needs): (Vec<_>, Vec<_>) = replaced
+    let (objects, needs): (Vec<_>, Vec<Needs>) = replaced
         .map(|(object, _)| (object, Needs::of_privileges(&object.definition)))
         .filter(|(_, needs)| {
             needs.privileged
@@ -23,6 +22,10 @@ pub(crate) fn check(facts: &Facts, plan: &Plan, findings: &mut Findings) -> Step
                 || needs.parameters.iter().any(|(key, _)| GUARDED.contains(&key.as_str()))
         })
         .unzip();
+
+    // Apart from these, native definitions are applied without reading the agents.
+    let has_seccomp = needs.iter().any(|needs| needs.is_unconfined || needs.seccomp_profile.is_some());
+    let agents = if has_seccomp { facts.agent_states()? } else { &facts.agents };
     if objects.is_empty() || agents.is_empty() {
         return Ok(());
     }

@@ -11,6 +11,7 @@ use model::services::PortReport;
 use model::stacks::HostPath;
 use routing::default_route::IngressInfo;
 
+use super::agents::AgentState;
 use super::facts::{Asked, Facts, Step};
 use crate::volume::named::Records;
 use crate::volume::trashed::TrashedCopy;
@@ -37,6 +38,7 @@ pub(crate) enum Probe {
     Capacity(String),
     ReplicaSupport,
     Volumes,
+    Agents,
     Trash(BTreeSet<String>),
     SecretUsers,
 }
@@ -56,6 +58,7 @@ pub(crate) struct Probes {
     pub capacity: Option<Capacity>,
     pub supports_replicas: Option<bool>,
     pub volumes: Option<Records>,
+    pub agents: Option<Vec<AgentState>>,
     pub trash: Asked<BTreeSet<String>, BTreeMap<String, TrashedCopy>>,
     pub secret_users: Option<SecretUsers>,
 }
@@ -162,6 +165,17 @@ impl Facts {
             return Ok(&self.records);
         }
         Ok(self.probes.volumes.as_ref().ok_or(Probe::Volumes)?)
+    }
+
+    /// The agents, also for a stack that didn't need them from the start.
+    pub fn agent_states(&self) -> Step<&[AgentState]> {
+        if self.has_agents {
+            return Ok(&self.agents);
+        }
+
+        // The agents' states list their volumes.
+        self.volume_records()?;
+        Ok(self.probes.agents.as_ref().ok_or(Probe::Agents)?)
     }
 
     /// The last deleted copy of each of these volumes.

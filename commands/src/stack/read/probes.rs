@@ -10,7 +10,7 @@ use client::{
 use model::services::{MAX_CHECKED_PORTS, PortReport};
 use model::stacks::HostPath;
 
-use super::agents::ask_each;
+use super::agents::{self, ask_each};
 use super::capacity;
 use super::feed::Feed;
 use super::in_place;
@@ -63,6 +63,11 @@ pub(crate) async fn answer(clients: &Clients, facts: &mut Facts, probe: Probe) -
             let records = warn_if_unknown("the existing and deleted volumes", Records::fetch(master).await);
             facts.probes.volumes = Some(records.unwrap_or_default());
         }
+        Probe::Agents => {
+            let records = facts.probes.volumes.as_ref().unwrap_or(&facts.records);
+            let states = warn_if_unknown("the agents", Box::pin(agents::fetch(master, records)).await);
+            facts.probes.agents = Some(states.unwrap_or_default());
+        }
         Probe::Trash(paths) => {
             let records = facts.probes.volumes.as_ref().unwrap_or(&facts.records);
             let copies = trashed::find_last(master, &records.list, &paths).await;
@@ -98,9 +103,14 @@ async fn host_paths(master: &Master, facts: &Facts, paths: &[String]) -> ByAgent
 }
 
 async fn admission(master: &Master, facts: &Facts, needs: &[Needs]) -> ByAgent<Vec<Vec<Refusal>>> {
-    let answers = ask_each(master, &facts.agents, "allowed privileges", |_, client| async move {
-        client.admission(needs).await
-    });
+    let states = facts.probes.agents.as_ref().unwrap_or(&facts.agents);
+    let answers =
+        ask_each(
+            master,
+            states,
+            "allowed privileges",
+            |_, client| async move { client.admission(needs).await },
+        );
     by_id(answers.await)
 }
 

@@ -203,7 +203,7 @@ fn applies_take_turns_refuse_early_and_succeed_only_if_the_stack_works() {
     fails("CAPABILITY=NET_ADMIN tepui apply -f shop", "capabilities that this agent forbids: NET_ADMIN");
     let app = r#"{"id": "strict", "cmd": "true", "container": {"type": "MESOS", "linuxInfo": {"seccomp": {"profileName": "p"}}}}"#;
     fs::write(user.path("strict.json"), app).or_fail("strict.json");
-    fails("tepui apply -f strict.json", "seccomp=p, which this agent forbids");
+    fails("tepui apply -f strict.json --dry_run", "seccomp=p, which this agent forbids");
     fails("tepui apply -f other/shop -p lab", "the quota of lab");
     fails("tepui apply -f other/shop", "belongs to another project");
     fails("tepui delete -f other/shop", "belongs to another project");
