@@ -1,4 +1,4 @@
-//! Runs a virtual machine, with KVM if possible. The scripts in `vm/` build it. It either runs a script that reports
+//! Runs a virtual machine, with KVM on bare metal. The scripts in `vm/` build it. It either runs a script that reports
 //! lines `RESULT name value`, or takes commands from the test as a [`Machine`].
 //!
 //! Each step has a timeout, but a machine's lifetime has none. Every wait fails as soon as the machine has exited.

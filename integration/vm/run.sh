@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Boots the virtual machine with KVM or else under software emulation, with its console on standard output, until it powers off.
+# Boots the virtual machine with KVM on bare metal or else under software emulation, with its console on standard output, until it powers off.
 # Usage: run.sh DIR [NIC]   (NIC is the value of qemu's -nic)
 set -euo pipefail
 dir=$1
@@ -13,9 +13,11 @@ dir=$1
 cpus=$(<"$dir/cpus")
 # Unoptimised code makes the emulator look up translated blocks all the time. Huge pages on the host speed that up.
 export GLIBC_TUNABLES=glibc.malloc.hugetlb=1
-# QEMU takes the first accelerator that works.
+# QEMU takes the first accelerator that opens. Inside another virtual machine, KVM can open and then hang the guest's kernel.
 accelerators=(-accel 'tcg,thread=single,tb-size=1024')
-[ ! -w /dev/kvm ] || accelerators=(-accel kvm "${accelerators[@]}")
+if [ -w /dev/kvm ] && ! grep -qw hypervisor /proc/cpuinfo; then
+    accelerators=(-accel kvm "${accelerators[@]}")
+fi
 exec nice -n -10 setpriv --pdeathsig KILL qemu-system-x86_64 \
     -machine q35 "${accelerators[@]}" -cpu qemu64 -m 1536 -smp "$cpus" -nographic -no-reboot -nic "${2:-none}" \
     -kernel "$dir/kernel/vmlinuz" -initrd "$dir/initrd.img" \
