@@ -201,7 +201,7 @@ mod tests {
         fs::write(directory.path().join("cut"), "{\n\"defaultAction\": ").unwrap();
         fs::write(directory.path().join("empty"), "{}").unwrap();
         fs::write(directory.path().join("huge"), denying("uname") + &" ".repeat(1 << 20)).unwrap();
-        fs::create_dir(directory.path().join("folder")).unwrap();
+        fs::create_dir(directory.path().join("directory")).unwrap();
         let cases = [
             ("absent", "No such file"),
             ("/etc/passwd", "No such file"),
@@ -209,7 +209,7 @@ mod tests {
             ("cut", "line 2"),
             ("empty", "no 'defaultAction'"),
             ("huge", "too large"),
-            ("folder", "not a regular file"),
+            ("directory", "not a regular file"),
         ];
 
         for (name, cause) in cases {

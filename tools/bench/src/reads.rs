@@ -48,7 +48,7 @@ pub async fn read_state(figures: &mut Figures, port: u16, since: Instant) -> Res
         turns.push(finish_minute(&http, &to, began).await?);
     }
 
-    // While the whole machine stands still, the loop holds nobody up.
+    // A stall of the whole machine is not latency of the loop.
     let hold_up = |turn: &Turn| turn.took.saturating_sub(stalls.within(turn.span));
     turns.sort_by_key(hold_up);
     let (best, worst) = (turns[0], turns[ROUNDS - 1]);

@@ -21,7 +21,7 @@ const MAX_REQUESTS: usize = 4096;
 /// HTTP/2 buffers up to 2 MiB of each.
 pub(super) const MAX_UPLOADS: usize = 100;
 pub(super) const SMALL_BODY: u64 = 64 << 10;
-/// An app that has had an instance for this long, and missed no request, has recovered even if nobody has visited it.
+/// An app that has had an instance for this long, and missed no request, has recovered even if no client has used it.
 const QUIET_RECOVERY: Duration = Duration::from_secs(20);
 /// Pause between two attempts to connect to an instance.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);

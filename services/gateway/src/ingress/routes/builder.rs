@@ -158,7 +158,7 @@ impl TableBuilder {
             if tasks.contains_key(id) {
                 app.last_seen = now;
                 let was_absent = app.absent_since.take().is_some();
-                // A service holds its routes unless it is stopped, and the time of a stop is no outage.
+                // A service keeps its routes unless it is stopped. Time spent stopped is not an outage.
                 if was_absent && app.workload.stack.is_some() && app.holders.is_empty() {
                     app.outage.end();
                 }
