@@ -35,6 +35,7 @@ fn main() -> ExitCode {
     }
     #[cfg(feature = "server")]
     server::initialize(env!("TEPUI_COMMIT"));
+    commands::progress::install();
     match dispatch::run(&Invocation::read(arguments)) {
         Ok(code) => code,
         Err(error) => report(&error),

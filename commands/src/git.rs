@@ -29,11 +29,3 @@ fn find_commit(path: &Path) -> Option<String> {
     let commit = format!("{}{}", hash.trim(), if changes.is_empty() { "" } else { DIRTY_SUFFIX });
     is_commit(&commit).then_some(commit)
 }
-
-/// Adds a commit to the query of a request to Marathon.
-pub(crate) fn with_commit(target: &str, commit: &str) -> String {
-    if commit.is_empty() {
-        return target.to_owned();
-    }
-    format!("{target}{}commit={commit}", if target.contains('?') { '&' } else { '?' })
-}

@@ -13,9 +13,9 @@ use command_line::invocation::{
 };
 use command_line::print::{self, TextTable, utc};
 use serde_json::json;
+use stack::progress::warn_if_unknown;
 
 use crate::token::api::TokenApi;
-use crate::unknown::warn_if_unknown;
 
 /// How long a command waits for the servers. The rotation continues without it.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(60);

@@ -10,11 +10,11 @@ use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, usage};
 use command_line::print::{self, visible};
 use serde_json::json;
+use stack::progress::warn_if_unknown;
 
 use super::progress::Progress;
 use super::remove::fetch_volumes;
 use super::{agent_argument, agent_of, call, check, find, print_state};
-use crate::unknown::warn_if_unknown;
 
 model::flags! {
     pub struct DrainFlags {

@@ -8,10 +8,10 @@ use client::{Marathon, Master, Masters, decoration, escape};
 use command_line::print::{self, visible};
 use model::overview::{Agent, AgentMoves, InstanceMove, Tasks};
 use model::time::format_duration;
+use stack::progress::warn_if_unknown;
 use tokio::time::Instant;
 
 use super::fetch;
-use crate::unknown::warn_if_unknown;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// The tasks that a drain waits for are named after this time without other news.

@@ -21,11 +21,11 @@ use model::overview::Agent;
 use model::volumes::RemovedWriter;
 use serde::Serialize;
 use serde_json::{Value, json};
+use stack::logic::volumes::records::Records;
+use stack::progress::warn_if_unknown;
 
 use super::{agent_argument, agent_of, call, check, choose, search};
 use crate::reservation;
-use crate::unknown::warn_if_unknown;
-use crate::volume::named::Records;
 
 model::flags! {
     pub struct RemoveFlags {

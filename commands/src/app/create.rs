@@ -56,7 +56,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let definition = read(flags, matches)?;
 
     run_async(async {
-        let query = crate::git::with_commit(options.query(), &file_commit(matches));
+        let query = client::with_commit(options.query(), &file_commit(matches));
         let (apps, answer) = match definition {
             New::App { mut app, implied } => {
                 if let Some(implied) = implied {

@@ -9,11 +9,11 @@ use command_line::invocation::{CommandResult, run_async};
 use command_line::print::{self, visible};
 use http::Method;
 use serde_json::{Value, json};
+use stack::read::outages::Unconfirmed;
 
 use super::deployment::{Change, ChangeFlags, ChangeOptions};
 use super::update::DryRunFlag;
 use super::{app_argument, app_of};
-use crate::stack::read::outages::Unconfirmed;
 
 model::flags! {
     pub struct DeleteFlags {

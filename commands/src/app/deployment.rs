@@ -11,18 +11,19 @@ use command_line::flags::Flags;
 use command_line::invocation::CommandError;
 use command_line::print::{self, visible};
 use serde_json::json;
+use stack::logic::health::requests::Trigger;
+use stack::logic::health::status;
+use stack::logic::health::verdict::{Demand, Evidence, Verdict, judge};
+use stack::progress::{warn, warn_if_unknown};
+use stack::read::evidence::{may_serve_routes, watch_requests};
+use stack::read::failed_output;
+use stack::read::outages::Unconfirmed;
+use stack::read::pulls::Pulls;
+use stack::read::reachability::{PORT_WAIT, Reachability};
+use stack::rollout::stuck::StuckApps;
 use tokio::time::Instant;
 
-use super::pulls::Pulls;
-use super::reachability::{PORT_WAIT, Reachability};
-use super::stuck::StuckApps;
-use super::{failed_output, offers, status};
-use crate::stack::logic::requests::Trigger;
-use crate::stack::logic::verdict::{Demand, Evidence, Verdict, judge};
-use crate::stack::read::evidence::{may_serve_routes, watch_requests};
-use crate::stack::read::outages::Unconfirmed;
-use crate::stack::warn;
-use crate::unknown::warn_if_unknown;
+use super::offers;
 
 model::flags! {
     /// Flags of the commands that start a deployment.
@@ -199,7 +200,7 @@ impl Change {
 
     /// Prints the output of a failed instance. Returns Marathon's explanation if instances are missing without a failure.
     async fn explain_failure(&self, marathon: &Marathon, id: &PathId, app: &App) -> Option<String> {
-        failed_output::print_failed(marathon, app, &self.version).await;
+        failed_output::report_failed(marathon, app, &self.version).await;
         if app.tasks_running >= app.instances || app.failure_since(&self.version).is_some() {
             return None;
         }
@@ -225,7 +226,8 @@ impl Change {
     /// Polls and prints progress until the deployment is over. Fails early if an app is stuck.
     async fn wait_for_end(&self, marathon: &Marathon, notes: &mut PrintedNotes) -> anyhow::Result<()> {
         let pulls = Pulls::default();
-        let mut stuck = if self.is_restart { StuckApps::without_rollback_advice() } else { StuckApps::new() };
+        let mut stuck =
+            if self.is_restart { StuckApps::without_rollback_advice() } else { StuckApps::default() };
         let mut outage = Outage::default();
 
         loop {

@@ -10,10 +10,11 @@ use command_line::print::{self, TextTable, visible};
 use routing::warning::RouteWarning;
 use sdk::explanation::Explanation;
 use serde_json::{Value, json};
+use stack::logic::health::status;
+use stack::read::feed::Feed;
 
-use super::{app_argument, app_or_service, listeners, offers, reported, status, traffic};
+use super::{app_argument, app_or_service, listeners, offers, reported, traffic};
 use crate::network::separation;
-use crate::stack::read::feed::Feed;
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<MarathonClientFlags>();
 

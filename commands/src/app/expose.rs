@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::definition::{AppDefinition, Port};
-use client::Address;
 use model::flags::{BadFlag, invalid_flag};
 
 use super::ports::Ports;
@@ -139,31 +138,12 @@ fn is_default(ports: &[Port]) -> bool {
     matches!(ports, [port] if port.name.as_str() == "default")
 }
 
-/// Whether an address is a route for all names below a domain. Unlike other routes, it has no URL or command.
-pub(super) fn is_wildcard(address: &Address) -> bool {
-    address.address.contains('*')
-}
-
-/// Says in one phrase how an address is reached. Fields that don't apply to the address are empty.
-pub fn describe(address: &Address) -> String {
-    let Address { address: name, url, command, ip, routed_to, .. } = address;
-    match (url.as_str(), command.as_str()) {
-        _ if !routed_to.is_empty() => {
-            format!("{name} is routed to {routed_to} instead (older, or a larger weight)")
-        }
-        ("", "") if is_wildcard(address) => format!("{name} through the gateway"),
-        ("", "") if ip.is_empty() => format!("{name} within the cluster"),
-        ("", "") => format!("{name} ({ip}) within the cluster"),
-        ("", command) => format!("{name} through the gateway: {command}"),
-        (url, _) => format!("{url} through the gateway"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
 
     use client::view;
+    use stack::read::reachability::describe;
 
     use super::*;
 

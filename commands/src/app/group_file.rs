@@ -8,11 +8,11 @@ use command_line::flags::Flags;
 use command_line::invocation::{CommandResult, run_async, usage};
 use http::Method;
 use serde_json::{Value, json};
+use stack::logic::definitions::native::apps_of_group;
 
 use super::definition::Changes;
 use super::deployment::{Change, ChangeOptions};
 use super::update::UpdateFlags;
-use crate::stack::logic::native::apps_of_group;
 
 pub(super) fn defines_group(definition: &Value) -> bool {
     ["apps", "groups"].iter().any(|list| definition.get(list).is_some_and(Value::is_array))
@@ -47,7 +47,7 @@ pub(super) fn update(flags: &Flags, matches: &ArgMatches, id: &PathId, group: &V
     let force = options.query().replace('?', "&");
     let pull = if update_flags.pull.get()? { "&pull=true" } else { "" };
     let path = format!("/v2/apps?partialUpdate={}{force}{pull}", !update_flags.replace.get()?);
-    let path = crate::git::with_commit(&path, &crate::scheduler::definition::file_commit(matches));
+    let path = client::with_commit(&path, &crate::scheduler::definition::file_commit(matches));
 
     run_async(async {
         // Fails if the group doesn't exist.

@@ -9,8 +9,9 @@ use command_line::print::{self, TextTable};
 use model::history::short_commit;
 use model::overview::{FieldChange, VersionChanges};
 use serde_json::json;
+use stack::logic::health::status;
 
-use super::{app_argument, app_or_service, status};
+use super::{app_argument, app_or_service};
 
 pub(super) use super::show::FLAGS;
 

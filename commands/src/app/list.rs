@@ -9,9 +9,8 @@ use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, run_async};
 use command_line::print::{self, TextTable, visible};
 use model::overview::{AppRow, UNKNOWN_STATE};
-
-use super::status;
-use crate::unknown::warn_if_unknown;
+use stack::logic::health::status;
+use stack::progress::warn_if_unknown;
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<MarathonClientFlags>();
 const MAX_COMMAND: usize = 60;

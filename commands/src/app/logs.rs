@@ -8,17 +8,18 @@ use api::PathId;
 use api::stored_logs::LogQuery;
 use background::JoinSet;
 use clap::{ArgMatches, Command};
-use client::{App, Instance, InstanceList, Marathon, Master, Masters, Outage, decoration};
+use client::{App, InstanceList, Marathon, Master, Masters, Outage, decoration};
 use command_line::connection::{self, Connection, MarathonFlag};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, run_async};
 use command_line::print::{self, visible};
 use model::overview::{AppDetails, EndedInstance};
+use stack::logic::health::tasks::{TaskLocation, last_failed, location, locations, started};
 use tokio::sync::watch;
 
-use super::{app_argument, app_or_service, pods};
+use super::{app_argument, app_or_service};
 use crate::logs::{self, LogOptions, label, report, stored};
-use crate::scheduler::logs::{TaskLocation, TaskLogs};
+use crate::scheduler::logs::TaskLogs;
 
 model::flags! {
     pub struct LogsFlags {
@@ -134,15 +135,6 @@ fn no_instance(id: &PathId) -> anyhow::Error {
     )
 }
 
-fn location(task: &str, agent: &str, host: &str) -> TaskLocation {
-    let executor = pods::executor_of(task);
-    TaskLocation { task: task.to_owned(), executor, agent: agent.to_owned(), host: host.to_owned() }
-}
-
-pub(super) fn locations(ended: &EndedInstance) -> Vec<TaskLocation> {
-    ended.tasks.iter().map(|task| location(task, &ended.agent_id, &ended.host)).collect()
-}
-
 /// The terminated instance whose output is shown. Other Marathons than tepui's list none, but know the last failure.
 fn ended_to_show(mut ended: Vec<EndedInstance>, app: &App, has_running: bool) -> Option<EndedInstance> {
     ended.extend(app.last_task_failure.clone().filter(|failure| !failure.is_pull()).map(|failure| {
@@ -168,18 +160,6 @@ fn describe_end(ended: &EndedInstance, has_running: bool) -> String {
         ),
         _ => format!("no instance runs; the last one ended: {why}"),
     }
-}
-
-/// The tasks of an instance that have started: a pod's instance has several.
-pub(super) fn started(instance: &Instance) -> impl Iterator<Item = TaskLocation> {
-    let has_started = !instance.started_at.is_empty();
-    let started = instance.tasks().iter().filter(move |task| has_started || task.is_running());
-    started.map(move |task| location(&task.id, &instance.slave_id, &instance.host))
-}
-
-pub(super) fn last_failed(app: &App) -> Option<TaskLocation> {
-    let failure = app.last_task_failure.as_ref().filter(|failure| !failure.is_pull())?;
-    Some(location(&failure.task_id, &failure.slave_id, &failure.host))
 }
 
 /// Prints the existing output of each instance, one after another.

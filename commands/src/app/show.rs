@@ -9,8 +9,10 @@ use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, run_async};
 use command_line::print::{self, TextTable};
 use model::overview::{AppRow, UNKNOWN_STATE};
+use stack::logic::health::status;
+use stack::read::reachability;
 
-use super::{app_argument, app_or_service, expose, status, volumes};
+use super::{app_argument, app_or_service, volumes};
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<MarathonClientFlags>();
 const MAX_VERSIONS: usize = 6;
@@ -41,7 +43,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         if addresses.addresses.iter().any(|address| !address.url.is_empty())
             && let Some(registration) = client::decoration(Box::pin(marathon.registration(None)).await)
         {
-            super::reachability::ask_gateway(&registration.master, &app, &mut addresses.addresses).await;
+            reachability::ask_gateway(&registration.master, &app, &mut addresses.addresses).await;
         }
 
         let Details { mut apps, volumes, digests, .. } = marathon.details(&id).await?;
@@ -72,7 +74,7 @@ fn about(
     address_list: &AddressList,
     digests: &Digests,
 ) -> TextTable {
-    let addresses: Vec<String> = address_list.addresses.iter().map(expose::describe).collect();
+    let addresses: Vec<String> = address_list.addresses.iter().map(reachability::describe).collect();
     let (state, running) = status::state_and_count(app, Some(row));
     // `failure_since("")` matches a failure of any version.
     let rows = [

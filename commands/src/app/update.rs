@@ -15,11 +15,12 @@ use http::Method;
 use model::overview::VolumeState;
 use model::services::STACK_LABEL;
 use serde_json::{Value, json};
+use stack::logic::health::status;
 
 use super::definition::{self, Changes, DefinitionFlags};
 use super::deployment::{Change, ChangeFlags, ChangeOptions};
 use super::rollback::ToVersionFlag;
-use super::{app_argument, app_or_service, group_file, status};
+use super::{app_argument, app_or_service, group_file};
 use crate::scheduler::definition::{file_argument, file_commit, read_file, refuse_unknown};
 
 model::shared_flags! {

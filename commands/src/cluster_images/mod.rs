@@ -6,6 +6,7 @@
 mod chunks;
 pub(crate) mod local;
 pub(crate) mod registry;
+pub(crate) mod upload;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -22,7 +23,7 @@ use model::size::parse_bytes;
 use serde_json::json;
 
 use local::LocalImage;
-use registry::Registry;
+use stack::registry::Registry;
 
 model::flags! {
     pub struct PruneScope {
@@ -165,7 +166,7 @@ pub(crate) fn describe_quota(quota: QuotaUse) -> String {
 }
 
 fn with_registry(flags: &Flags, work: impl AsyncFnOnce(Registry) -> anyhow::Result<()>) -> CommandResult {
-    block_on(async { work(Box::pin(Registry::require(flags)).await?).await.map_err(failed) })?;
+    block_on(async { work(Box::pin(registry::require(flags)).await?).await.map_err(failed) })?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -181,7 +182,7 @@ fn push(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     with_registry(flags, async |registry| {
         let image =
             LocalImage::open(Path::new(path), name).with_context(|| format!("cannot read {source}"))?;
-        let sent = Box::pin(registry.push(&image, &repository, target)).await;
+        let sent = Box::pin(upload::push(&registry, &image, &repository, target)).await;
         let sent = sent.with_context(|| format!("cannot push {source} to {destination}"))?;
         let digest = &image.root.digest;
         let skipped = image.blobs.len().saturating_sub(sent.blobs);

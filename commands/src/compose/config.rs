@@ -9,8 +9,9 @@ use compose::translate::{ids, stack_name};
 use compose::{Options, Project};
 use model::cluster_images::HOST;
 use serde_json::Value;
+use stack::logic::planner::findings::error_of;
 
-use super::{args, invalid, switch, warn};
+use super::{args, switch, warn};
 
 pub(super) fn command() -> Command {
     let format = Arg::new("format").long("format").value_parser(["yaml", "json"]).default_value("yaml");
@@ -25,7 +26,7 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) fn run(matches: &ArgMatches, options: &Options) -> CommandResult {
-    let project = compose::load(options).map_err(invalid).map_err(failed)?;
+    let project = compose::load(options).map_err(error_of).map_err(failed)?;
     warn(&project.warnings);
     warn(&project.notes);
     if matches.get_flag("quiet") {

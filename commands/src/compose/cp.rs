@@ -13,11 +13,11 @@ use command_line::invocation::{CommandResult, usage};
 use command_line::print::visible;
 use compose::Options;
 use model::replicas::ROOT_LABEL;
+use stack::progress::warn;
 
 use super::project::Scope;
 use super::redundant;
 use super::replica::{index_argument, select_all, select_one};
-use crate::stack::warn;
 use crate::task::cp::{Endpoint, download, endpoint, upload};
 
 pub(super) use super::exec::FLAGS;

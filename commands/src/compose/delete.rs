@@ -12,7 +12,7 @@ use compose::Options;
 use super::project::Scope;
 use super::{ps, services_argument, switch, with_clients};
 use crate::stack::delete::{self, Request};
-use crate::stack::rollout::teardown;
+use crate::stack::interaction;
 
 pub(super) use super::down::FLAGS;
 
@@ -45,7 +45,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
 
         let services = Vec::from_iter(services);
         if !services.is_empty() && !matches.get_flag("force") {
-            teardown::ask(&visible(&format!("Remove {}?", services.join(", ")))).await?;
+            interaction::ask(&visible(&format!("Remove {}?", services.join(", ")))).await?;
         }
         Ok(services)
     })?;

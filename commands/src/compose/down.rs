@@ -4,12 +4,12 @@ use clap::{Arg, ArgMatches, Command};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::CommandResult;
 use compose::Options;
+use stack::logic::images::image_removal::ImageScope;
 
 use super::project::Scope;
 use super::{services_argument, stop_timeout_argument, switch};
 use crate::stack::ServerFlags;
 use crate::stack::delete::{self, Request};
-use crate::stack::logic::image_removal::ImageScope;
 
 model::flags! {
     pub struct DownFlags {

@@ -7,10 +7,11 @@ use client::{Marathon, Master, Task, VersionHistory, app_path, decoration};
 use futures_util::future::join_all;
 use model::overview::VersionChanges;
 use model::replicas::RESTARTS_LABEL;
+use stack::MAX_PARALLEL;
+use stack::logic::definitions::restarts::is_scaling;
+use stack::read::agents::silent_agents;
 
 use super::project::Scope;
-use crate::stack::logic::restarts::is_scaling;
-use crate::stack::{MAX_PARALLEL, silent_agents};
 
 /// Maximum number of terminated instances of a service.
 const MAX_INSTANCES: usize = 10;

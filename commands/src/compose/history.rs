@@ -10,10 +10,10 @@ use compose::Options;
 use model::history::short_commit;
 use model::stacks::StackResult;
 use serde_json::json;
+use stack::logic::release::choice;
 
 use super::project::Scope;
 use super::{format_argument, is_json, with_clients};
-use crate::stack::logic::release::choice;
 
 pub(super) use super::ps::FLAGS;
 

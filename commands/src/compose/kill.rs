@@ -11,14 +11,14 @@ use command_line::invocation::CommandResult;
 use command_line::print::{self, visible};
 use compose::Options;
 use futures_util::future::join_all;
+use stack::read::outages::Unconfirmed;
+use stack::rollout::watch;
+use stack::{Clients, MAX_PARALLEL};
 
 use super::project::Scope;
 use super::replica::replicas;
 use super::services::{self, Change, Services};
 use super::{services_argument, with_clients};
-use crate::stack::read::outages::Unconfirmed;
-use crate::stack::rollout::watch;
-use crate::stack::{Clients, MAX_PARALLEL};
 use crate::task::find_launched;
 use crate::task::kill::{FATAL_SIGNALS, send_signal, signal};
 

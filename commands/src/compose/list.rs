@@ -11,12 +11,12 @@ use compose::Options;
 use compose::stack::LABEL;
 use model::stacks::{INTERRUPTED, StackRecord};
 use serde_json::{Value, json};
+use stack::Clients;
 
 use super::project::Scope;
 use super::ps::app_rows;
 use super::services::all_jobs;
 use super::{format_argument, is_json, redundant, switch, with_clients};
-use crate::stack::Clients;
 
 pub(super) use super::ps::FLAGS;
 

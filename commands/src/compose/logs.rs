@@ -15,6 +15,7 @@ use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::CommandResult;
 use command_line::print::{self, visible};
 use compose::Options;
+use stack::read::access::require_role;
 use tokio::sync::watch;
 
 use super::project::Scope;
@@ -22,8 +23,7 @@ use super::replica::replicas;
 use super::services::Services;
 use super::{earlier_logs, redundant, services_argument, switch};
 use crate::logs::{self, LogOptions, report, stored};
-use crate::stack::Clients;
-use crate::stack::read::access::require_role;
+use crate::stack::connect;
 use crate::task::logs::print_task;
 
 model::flags! {
@@ -140,8 +140,7 @@ async fn known_services(
 ) -> anyhow::Result<BTreeSet<String>> {
     let mut whole_stack = scope.clone();
     whole_stack.selected.clear();
-    let clients =
-        Box::pin(Clients::connect(flags)).await.map_err(|_| anyhow::anyhow!("no scheduler answers"))?;
+    let clients = Box::pin(connect(flags)).await.map_err(|_| anyhow::anyhow!("no scheduler answers"))?;
     let mut names = Box::pin(Services::fetch(&clients, &whole_stack)).await?.names(&whole_stack);
     let query = LogQuery { stack: Some(scope.stack.clone()), ..LogQuery::default() };
     let found = stored::find(master, query, &LogOptions::default(), &|_| true).await?;

@@ -37,12 +37,12 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandError, CommandResult, Invocation, block_on, failed};
 use command_line::logging::Level;
-use command_line::names;
-use command_line::print;
+use command_line::{names, print};
 use compose::Options;
+use stack::Clients;
 
-use crate::stack::Clients;
-use crate::stack::arguments::{add_args, args, default_options, invalid, options, warn};
+use crate::stack::arguments::{add_args, args, default_options, options, warn};
+use crate::stack::connect;
 
 /// A subcommand that needs a cluster. Unlike the members of other groups, it also gets the arguments before its name.
 struct Verb {
@@ -93,7 +93,7 @@ fn with_clients<T>(
     work: impl AsyncFnOnce(&Clients) -> anyhow::Result<T>,
 ) -> Result<T, CommandError> {
     block_on(async {
-        let clients = Clients::connect(flags).await?;
+        let clients = connect(flags).await?;
         Box::pin(work(&clients)).await.map_err(failed)
     })
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anyhow::{anyhow, bail};
-use api::{InstanceId, PathId};
+use api::{InstanceId, JOB_PREFIX, PathId};
 use clap::ArgMatches;
 use client::{Master, Optional as _, Task, has_label};
 use command_line::flags::all_values;
@@ -16,10 +16,10 @@ use compose::{Node, Options};
 use model::stacks::{Origin, StackRecord};
 use security::access::PATH_LABEL;
 use serde_json::{Value, json};
+use stack::logic::planner::findings::error_of;
+use stack::read::siblings;
 
-use super::invalid;
-use crate::stack::read::{origin, outdated_files, siblings};
-use crate::task::names::JOB_PREFIX;
+use crate::stack::{origin, outdated_files};
 
 /// A stack, and the services of it that a command is about.
 #[derive(Clone, Debug, Default)]
@@ -101,7 +101,7 @@ impl Scope {
             scope.add(&selected);
             return Ok(Scope { selected, ..scope });
         }
-        let mut project = compose::load(options).map_err(invalid).map_err(failed)?;
+        let mut project = compose::load(options).map_err(error_of).map_err(failed)?;
         compose::traefik::stand_in(&mut project);
         let scope = Scope::of_project(&project, selected)?;
         Ok(Scope { project: Some(Arc::new(project)), ..scope })
@@ -159,7 +159,7 @@ impl Scope {
         // Without access to the record, the permissions for each object decide.
         let records = Box::pin(master.find_stacks(name)).await.if_available()?;
         let record = records.flatten().unwrap_or_default().pop().unwrap_or_default();
-        if let Some(other_origin) = origin::find_other(&record.origin, local_origin) {
+        if let Some(other_origin) = model::stacks::find_other(&record.origin, local_origin) {
             bail!(
                 "the stack {name} belongs to another project, {}; if you mean that one, use `tepui compose -p {name}` \
                  without -f",

@@ -16,15 +16,17 @@ use compose::Options;
 use compose::translate::ids;
 use serde::Serialize;
 use serde_json::json;
+use stack::Clients;
+use stack::progress::warn_if_unknown;
+use stack::read::agents::silent_agents;
+use stack::read::outages::Unconfirmed;
 
 use super::project::Scope;
 use super::services::{Services, job_name};
 use super::{format_argument, is_json, redundant, services_argument, switch, with_clients};
 use crate::run::outcome::parse_code;
-use crate::stack::read::outages::Unconfirmed;
-use crate::stack::{Clients, ServerFlags, silent_agents};
+use crate::stack::ServerFlags;
 use crate::task::table::rounded_duration;
-use crate::unknown::warn_if_unknown;
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<ServerFlags>();
 

@@ -12,16 +12,17 @@ use command_line::invocation::{CommandResult, failed};
 use command_line::print::{self, visible};
 use compose::{Options, Project};
 use model::image_pull::{ALL_AGENTS, AgentPull, PullRequest, PullState, digest_for, is_tag};
+use stack::Clients;
+use stack::logic::planner::findings::error_of;
+use stack::logic::planner::snapshot::Snapshot;
+use stack::read::image_lookup::resolve_all;
+use stack::read::images::running;
+use stack::rollout::record;
 
 use super::project::Scope;
 use super::services::Services;
-use super::{invalid, pull_agents, services_argument, switch, with_clients};
+use super::{pull_agents, services_argument, switch, with_clients};
 use crate::image_pull;
-use crate::stack::Clients;
-use crate::stack::logic::snapshot::Snapshot;
-use crate::stack::read::image_lookup::resolve_all;
-use crate::stack::read::images::running;
-use crate::stack::rollout::record;
 
 pub(super) use super::ps::FLAGS;
 
@@ -36,7 +37,7 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> CommandResult {
-    let load = |options: &Options| compose::load(options).map_err(invalid).map_err(failed);
+    let load = |options: &Options| compose::load(options).map_err(error_of).map_err(failed);
     let mut project = load(options)?;
     let scope = Scope::of_project(&project, all_values(matches, "service"))?;
     // A named service is in an inactive profile, so the project is loaded again with all profiles.

@@ -6,10 +6,10 @@ use api::definition::{Definition, Volume};
 use client::{Agent, Master, Optional as _};
 use compose::Project;
 use compose::translate::{self, ids};
+use stack::logic::volumes::records::Records;
 
 use super::project::Scope;
 use super::services::{Services, job_name};
-use crate::volume::named::Records;
 
 /// The ids of the agents on which each service can run, by its name. Empty if the user may not list the agents.
 pub(super) async fn by_service(

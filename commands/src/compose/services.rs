@@ -18,20 +18,21 @@ use compose::translate::ids;
 use http::Method;
 use model::stacks::StackChange;
 use serde_json::{Value, json};
+use stack::Clients;
+use stack::logic::health::broken::WaitLimits;
+use stack::logic::health::outages::{Blocker, Outages};
+use stack::logic::health::target::{Target, Wait};
+use stack::read::feed::Feed;
+use stack::read::outages::{self, Unconfirmed};
+use stack::rollout::jobs::run_once;
+use stack::rollout::record::Lease;
+use stack::rollout::restart::RestartRelease;
+use stack::rollout::watch;
 use tokio::time::{Instant, timeout_at};
 
 use super::project::Scope;
 use super::start_order::{StartOrder, Step};
-use crate::job::run::run_once;
-use crate::stack::logic::broken::WaitLimits;
-use crate::stack::logic::outages::{Blocker, Outages};
-use crate::stack::logic::target::{Target, Wait};
-use crate::stack::read::feed::Feed;
-use crate::stack::read::outages::{self, Unconfirmed};
-use crate::stack::rollout::edited_files;
-use crate::stack::rollout::record::Lease;
-use crate::stack::rollout::watch;
-use crate::stack::{Clients, RestartRelease, ServerFlags};
+use crate::stack::{ServerFlags, edited_files, interaction};
 
 model::flags! {
     pub struct ChangeFlags {
@@ -91,7 +92,7 @@ impl Services {
         let mut jobs = all_jobs(clients).await?;
         jobs.retain(|job| job["labels"][LABEL] == scope.stack && scope.has(&scope.name_of(job_name(job))));
         if apps.is_empty() && jobs.is_empty() {
-            Box::pin(crate::stack::read::access::require_role(&clients.master, &scope.stack)).await?;
+            Box::pin(stack::read::access::require_role(&clients.master, &scope.stack)).await?;
         }
         Ok(Services { apps, jobs })
     }
@@ -212,7 +213,7 @@ pub(super) async fn change(
             None => Ok(StackChange::Release),
         }
     };
-    lease.guard(Box::pin(work)).await
+    interaction::guard(&lease, Box::pin(work)).await
 }
 
 /// Takes the definitions with edited files, and updates jobs and apps without instances at once.
@@ -495,7 +496,7 @@ async fn check_outcome(
     for app in &apps {
         let text = visible(&format!("{0}: it has exited again; see `tepui app logs {0}`", app.id));
         if is_crashed(app) {
-            Box::pin(crate::app::failed_output::print_failed(&clients.marathon, app, &versions[&app.id]))
+            Box::pin(stack::read::failed_output::report_failed(&clients.marathon, app, &versions[&app.id]))
                 .await;
             errors.push(text);
         } else if (app.progress.has_exited && app.lacks_instances()) || app.progress.state == "crashing" {
@@ -526,7 +527,7 @@ async fn start(
         scope.stack
     );
     for app in services.apps.iter().filter(|app| restarts && app.instances > 0) {
-        Box::pin(crate::stack::read::capacity::check_restart(clients, app)).await?;
+        Box::pin(stack::read::capacity::check_restart(clients, app)).await?;
     }
 
     let mut launches = BTreeMap::new();

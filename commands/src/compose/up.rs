@@ -12,13 +12,14 @@ use command_line::print;
 use command_line::signals::Signals;
 use compose::Options;
 use model::flags::invalid_flag;
+use stack::Clients;
 
 use super::logs::{StackLogs, no_prefix_argument};
 use super::project::Scope;
 use super::{ps, redundant, services, services_argument, stop_timeout_argument, switch, with_clients};
 use crate::logs::LogOptions;
 use crate::stack::apply::{self, Decisive, Request, Wait};
-use crate::stack::{Clients, PlanFlags, ServerFlags};
+use crate::stack::{PlanFlags, ServerFlags};
 
 model::flags! {
     pub struct UpFlags {

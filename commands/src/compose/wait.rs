@@ -11,11 +11,11 @@ use command_line::flags::Flags;
 use command_line::invocation::CommandResult;
 use command_line::print::{self, visible};
 use compose::Options;
+use stack::Clients;
 
 use super::project::Scope;
 use super::ps::{self, Row};
 use super::{services_argument, switch, with_clients};
-use crate::stack::Clients;
 use crate::stack::delete::{self, Request};
 
 pub(super) use super::ps::FLAGS;

@@ -15,9 +15,10 @@ use http::Method;
 use model::flags::invalid_flag;
 use model::time::parse_duration;
 use serde_json::{Value, json};
+use stack::logic::health::status;
+use stack::progress::warn_if_unknown;
 
 use super::container;
-use crate::app::status;
 use crate::migrate::import_jobs::{self, DockerDefaultsFlag};
 use crate::run::options::{CommandFlag, ImageFlag};
 use crate::scheduler::definition::{
@@ -25,7 +26,6 @@ use crate::scheduler::definition::{
 };
 use crate::scheduler::mounts::Mount;
 use crate::secret::uses;
-use crate::unknown::warn_if_unknown;
 
 model::flags! {
     pub struct CreateFlags {

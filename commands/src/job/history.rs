@@ -1,11 +1,12 @@
 //! `tepui job history`: lists the runs of a job and their results.
 
 use clap::{ArgMatches, Command};
-use client::{History, JobRun, JobTask, Waiting};
+use client::{History, JobTask};
 use command_line::connection::{ChronosClientFlags, Connection};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, run_async};
 use command_line::print::{self, TextTable, visible};
+use stack::rollout::jobs::{outcome, wait_reason};
 
 use super::{job_argument, job_of};
 
@@ -36,13 +37,6 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     })
 }
 
-/// The reason why a due run of the job waits; none if no run is due.
-pub(super) fn wait_reason(history: &History) -> Option<String> {
-    let Waiting { since, why } = history.waiting.as_ref()?;
-    let why = if why.is_empty() { "no agent has offered enough resources yet" } else { why.as_str() };
-    Some(format!("waiting since {since}: {why}"))
-}
-
 fn table(history: &History) -> TextTable {
     let mut table = TextTable::new(&["DUE", "ENDED", "OUTCOME", "HOST", "TASK"]);
     for run in &history.runs {
@@ -51,23 +45,6 @@ fn table(history: &History) -> TextTable {
         table.row([run.due.clone(), or_none(&run.ended), outcome(run), or_none(&host), or_none(&id)]);
     }
     table
-}
-
-/// The result of a run with its reason, such as `missed: no agent had room for it`.
-pub(super) fn outcome(run: &JobRun) -> String {
-    let mut text = run.outcome.clone();
-    if run.runs > 1 {
-        text.push_str(&format!(" {} runs", run.runs));
-    }
-    if run.attempts > 1 {
-        text.push_str(&format!(" after {} tries", run.attempts));
-    }
-    let has_failed = !["succeeded", "running"].contains(&run.outcome.as_str());
-    let why = [&run.reason, &run.message].into_iter().find(|why| !why.is_empty());
-    if has_failed && let Some(why) = why {
-        text.push_str(&format!(": {why}"));
-    }
-    text
 }
 
 #[cfg(test)]
@@ -80,7 +57,7 @@ mod tests {
     #[test]
     fn run_outcomes_include_their_reasons() {
         let run = |outcome: &str, reason: &str, message: &str, runs: u64, attempts: u64| {
-            super::outcome(&view(&json!({
+            stack::rollout::jobs::outcome(&view(&json!({
                 "outcome": outcome, "reason": reason, "message": message, "runs": runs, "attempts": attempts
             })))
         };

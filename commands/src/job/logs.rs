@@ -8,12 +8,13 @@ use client::{Chronos, History, JobTask};
 use command_line::connection::{self, ChronosFlag, Connection};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, run_async};
+use stack::logic::health::tasks::TaskLocation;
 use tokio::sync::watch;
 
 use super::service::OneShotService;
 use super::{job_argument, job_of};
 use crate::logs::{self, LogOptions, stored};
-use crate::scheduler::logs::{TaskLocation, TaskLogs};
+use crate::scheduler::logs::TaskLogs;
 
 model::flags! {
     pub struct LogsFlags {

@@ -6,7 +6,6 @@ mod delete;
 mod history;
 mod list;
 mod logs;
-pub(super) mod order;
 pub(super) mod run;
 mod service;
 mod show;

@@ -6,8 +6,8 @@ use command_line::connection::{ChronosClientFlags, Connection};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, run_async};
 use command_line::print::{self, TextTable, plain};
+use stack::rollout::jobs::{outcome, wait_reason};
 
-use super::history::{outcome, wait_reason};
 use super::list::schedule;
 use super::{job_argument, job_of};
 

@@ -2,9 +2,9 @@
 
 use api::definition::Definition;
 use serde_json::Value;
+use stack::logic::placement::amounts::Amounts;
 
 use super::exported::has_persistent_volumes;
-use crate::stack::logic::amounts::Amounts;
 
 #[derive(Clone, Debug)]
 pub(super) struct Demand {

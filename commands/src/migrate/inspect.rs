@@ -12,15 +12,15 @@ use command_line::print::{self, TextTable, visible};
 use futures_util::future::join_all;
 use model::image_pull::{PullRequest, may_hold_credentials};
 use serde_json::json;
+use stack::MAX_PARALLEL;
+use stack::logic::volumes::records::Records;
+use stack::read::image_lookup::resolve_all;
 
 use super::demand::Demand;
 use super::exported::VolumeSet;
 use super::mounts::Mounts;
 use super::room::{Places, Room};
 use super::{docker_defaults, docker_labels, placement};
-use crate::stack::MAX_PARALLEL;
-use crate::stack::read::image_lookup::resolve_all;
-use crate::volume::named::Records;
 
 /// The schedulers of tepui. Only the one for the inspected kind must be given.
 #[derive(Clone, Copy, Default)]

@@ -5,10 +5,10 @@ use api::constraints::is_hostname;
 use api::definition::Definition;
 use client::{Agent, view};
 use command_line::print::plain;
+use stack::logic::placement::amounts::{RESOURCES, TOLERANCE};
 
 use super::demand::Demand;
 use super::mounts::Mounts;
-use crate::stack::logic::amounts::{RESOURCES, TOLERANCE};
 
 api::responses! {
     /// The fields of apps, pods and jobs that [`Definition`] doesn't have.

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use client::{Agent, RoleQuotas};
 use model::resources::Ranges;
+use stack::logic::placement::amounts::Amounts;
 
 use super::demand::Demand;
-use crate::stack::logic::amounts::Amounts;
 
 /// The number of instances on each host.
 pub(super) type Places = BTreeMap<String, u32>;

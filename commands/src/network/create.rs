@@ -15,11 +15,11 @@ use model::flags::{BadFlag, Setting};
 use model::networks::{AddressRange, Subnet};
 use model::overview::{Networks, OverlayNetwork};
 use serde_json::{Value, json};
+use stack::logic::network::{addresses, networks, subnet};
+use stack::logic::planner::facts::Facts;
+use stack::read::probes;
 
 use super::network_of;
-use crate::stack::logic::facts::Facts;
-use crate::stack::logic::{addresses, networks, subnet};
-use crate::stack::read::probes;
 
 model::flags! {
     pub struct CreateFlags {

@@ -10,6 +10,7 @@ use model::named_volumes::named_source;
 use model::{Milli, Resource};
 use sdk::launch::TaskDescription;
 use security::access::{PATH_LABEL, Path, PathPolicy, Role, Rule};
+use stack::progress::warn_if_unknown;
 use wire::v1::container_info::Type;
 use wire::v1::network_info::PortMapping;
 use wire::v1::{AgentId, NetworkInfo, TaskInfo};
@@ -17,7 +18,6 @@ use wire::v1::{AgentId, NetworkInfo, TaskInfo};
 use super::options::RunOptions;
 use super::{container, publish};
 use crate::secret::uses;
-use crate::unknown::warn_if_unknown;
 
 /// Timeout of all requests for the policy. Without a response the task is sent as it is, and the master checks it.
 const POLICY_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,18 +1,10 @@
 //! Finds and prints the output of a scheduler's tasks, read from their agents.
 
 use client::{Registration, Sandbox};
+use stack::logic::health::tasks::TaskLocation;
 use tokio::sync::watch;
 
 use crate::logs::LogOptions;
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct TaskLocation {
-    pub task: String,
-    pub executor: String,
-    pub agent: String,
-    /// The hostname of the agent.
-    pub host: String,
-}
 
 #[derive(Clone, Debug)]
 pub struct TaskLogs {

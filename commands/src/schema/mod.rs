@@ -3,32 +3,12 @@
 #[cfg(test)]
 mod tests;
 
-use api::fields::JOB;
-use api::fields::Shape::{Map, Text, Whole};
-use api::fields::{APP, GROUP, POD};
-use api::fields::{KnownField, ObjectNames, Shape};
+use api::fields::Shape;
+use api::fields::{APP, GROUP, JOB, KnownField, NETWORK, ObjectNames, POD};
 use clap::{Arg, ArgMatches, Command};
 use command_line::invocation::{CommandResult, Invocation, finish, usage};
 use command_line::print;
 use serde_json::{Value, json};
-
-api::object_names! {
-    /// The fields of an overlay network.
-    pub NETWORK = "Network" requires [name] {
-        /// The network's name: up to 63 letters, digits, dashes, underscores and dots.
-        name: Text,
-        /// Its addresses, such as `10.1.0.0/22`. Default: an unused subnet.
-        subnet: Text,
-        /// The address of its gateway. Default: the subnet's first.
-        gateway: Text,
-        /// The addresses that containers get without choosing one, such as `10.1.0.100-10.1.0.200`. Default: all.
-        range: Text,
-        /// Its VXLAN network identifier. Default: an unused one.
-        vni: Whole,
-        /// At most 16 labels, which can't be changed later.
-        labels: Map(&Text),
-    } hidden { agents };
-}
 
 /// The definitions that a file may contain. Their kind is their title in lower case.
 static KINDS: [&ObjectNames; 5] = [&APP, &POD, &GROUP, &JOB, &NETWORK];

@@ -29,7 +29,7 @@
 //! ```
 //!
 //! A failure after `Begin` undoes nothing, except with `--rollback`. Each step can be repeated, so the same command resumes.
-//! A service that was [broken](super::logic::broken) before fails the command only after the last step.
+//! A service that was [broken](stack::logic::health::broken) before fails the command only after the last step.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -43,19 +43,22 @@ use command_line::logging::Level;
 use command_line::print;
 use command_line::process::forbid_core_files;
 use model::stacks::StackChange;
+use stack::logic::planner::facts::Facts;
+use stack::logic::planner::options::Options;
+use stack::logic::planner::plan::Plan;
+use stack::logic::planner::services::ServiceSelection;
+use stack::rollout::rollback;
 
 use super::arguments::{self, args};
-use super::logic::facts::Facts;
-use super::logic::options::Options;
-use super::logic::plan::Plan;
-use super::logic::services::ServiceSelection;
-pub use super::logic::single_run::Decisive;
-pub use super::logic::target::Wait;
-use super::planning;
-use super::read::{broken, files, stand_in};
-use super::rollout::record::Lease;
-use super::rollout::{Outcome, prebuilt, release, secrets, teardown};
-use super::{Clients, PlanFlags, RunFlags, ServerFlags, rollback, rollout, with_timeout};
+use super::build::prebuilt;
+use super::{PlanFlags, RunFlags, ServerFlags, connect, files, interaction, planning};
+
+pub use stack::logic::definitions::single_run::Decisive;
+pub use stack::logic::health::target::Wait;
+use stack::read::{broken, stand_in};
+use stack::rollout::record::Lease;
+use stack::rollout::{Outcome, release, secrets, teardown};
+use stack::{Clients, rollout, with_timeout};
 
 model::flags! {
     pub struct ApplyFlags {
@@ -110,7 +113,8 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
     let Request { services, no_deps, scale, recreate, no_recreate, prune, rerun, wait, .. } = request;
     let run_flags: RunFlags = flags.typed();
     let selection = ServiceSelection { named: services, no_deps, scale, recreate, no_recreate };
-    let mut options = Options { volumes: run_flags.volumes.get()?, selection, ..Options::read(flags)? };
+    let mut options =
+        Options { volumes: run_flags.volumes.get()?, selection, ..planning::read_options(flags)? };
     options.prune |= prune;
     options.decisive = request.decisive;
     if options.volumes && !options.prune {
@@ -133,7 +137,7 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
     }
 
     block_on(async {
-        let clients = Clients::connect(flags).await.map_err(|error| source.prefer_own_errors(error))?;
+        let clients = connect(flags).await.map_err(|error| files::prefer_own_errors(&source, error))?;
         stand_in::keep(&clients, &mut source).await.map_err(failed)?;
         if request.uses_prebuilt
             && let Some(project) = source.project()
@@ -154,7 +158,7 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
             let (mut plan, mut facts) = Box::pin(planning::plan(&clients, &source, &options)).await?;
             // A closed pipe must not end the command with success before anything is applied.
             let _ = print::text(&plan.describe());
-            teardown::confirm(&plan.removal, is_confirmed).await?;
+            interaction::confirm(&plan.removal, is_confirmed).await?;
             plan.broken = Box::pin(broken::find(&clients, &plan, &mut facts)).await?;
 
             // Without changes, a rollout that waits judges the running release itself.
@@ -188,7 +192,7 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
                     } else {
                         Box::pin(rollback::advise(&clients, &plan, cause)).await
                     };
-                    Box::pin(super::rollout::outdated_secrets::note_after_failure(&clients, &plan.stack))
+                    Box::pin(stack::rollout::outdated_secrets::note_after_failure(&clients, &plan.stack))
                         .await;
                     return Err(error);
                 }
@@ -198,13 +202,13 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
                 && let Some(project) = source.project()
                 && let Err(error) = prebuilt::mark_deployed(project, &options)
             {
-                super::warn(format_args!(
+                stack::progress::warn(format_args!(
                     "the next `up` may deploy the last `compose build` again: {error:#}"
                 ));
             }
             Box::pin(conclude(&clients, &lease, &plan, &facts, &outcome)).await
         };
-        lease.guard(Box::pin(work)).await.map_err(failed)
+        interaction::guard(&lease, Box::pin(work)).await.map_err(failed)
     })
 }
 
@@ -218,7 +222,7 @@ async fn conclude(
 ) -> anyhow::Result<StackChange> {
     let shortfall = &outcome.shortfall;
     let is_complete = shortfall.withheld.is_empty();
-    let settings = super::logic::kept_images::after_apply(plan);
+    let settings = stack::logic::images::kept_images::after_apply(plan);
     if is_complete && settings != plan.settings {
         lease.update(StackChange::Begin { origin: plan.origin.clone(), settings }).await?;
     }
@@ -228,7 +232,7 @@ async fn conclude(
     if !shortfall.is_total(plan) {
         Box::pin(release::keep(clients, lease, plan, outcome, unchanged)).await;
     }
-    Box::pin(super::rollout::outdated_secrets::note(clients, &plan.stack)).await;
+    Box::pin(stack::rollout::outdated_secrets::note(clients, &plan.stack)).await;
 
     if let Some(error) = shortfall.describe(plan, shortfall.result(plan)) {
         bail!(error);
@@ -253,7 +257,7 @@ async fn remove_unused(
     match secrets::prune(clients, name, Some(applied)).await {
         // The stack works, and the next apply tries again.
         Err(error) if !is_pruning => {
-            super::warn(format_args!("unused copies of mounted files were not deleted: {error:#}"));
+            stack::progress::warn(format_args!("unused copies of mounted files were not deleted: {error:#}"));
             Ok(())
         }
         result => result,

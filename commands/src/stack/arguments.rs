@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::Context as _;
 use clap::{Arg, ArgMatches};
 use command_line::flags::{all_values, repeatable};
 use command_line::invocation::{CommandError, failed};
 use command_line::print::{self, visible};
-use compose::{Options, Problem, Problems};
+use compose::{Options, Problem};
 
 /// The arguments that select a project.
 pub fn args() -> [Arg; 4] {
@@ -65,10 +65,4 @@ pub fn warn(warnings: &[Problem]) {
     for warning in warnings {
         print::note(format_args!("tepui: warning: {}", visible(&warning.to_string())));
     }
-}
-
-/// The error for invalid files, one line per problem.
-pub fn invalid(problems: Problems) -> anyhow::Error {
-    let lines: Vec<String> = problems.to_string().lines().map(visible).collect();
-    anyhow!(lines.join("\ntepui: "))
 }

@@ -9,13 +9,16 @@ use command_line::signals::Signals;
 use compose::Project;
 use compose::build::BuildOptions;
 use compose::translate::{self, stack_name, translate_builds};
+use stack::Clients;
+use stack::logic::images::build::Work;
+use stack::logic::planner::findings::{Findings, invalid};
+use stack::logic::planner::options::Options;
+use stack::logic::planner::services::ServiceSelection;
+use stack::logic::volumes::records::Records;
+use stack::progress::warn;
+use stack::read::agents;
 
-use super::logic::build::{Building, Work};
-use super::logic::options::Options;
-use super::logic::services::ServiceSelection;
-use super::read::{agents, files};
-use super::{Clients, Findings, invalid, warn};
-use crate::volume::named::Records;
+use super::{build, connect, files};
 
 pub(crate) struct Request {
     /// Empty for all.
@@ -27,7 +30,7 @@ pub(crate) struct Request {
 }
 
 pub(crate) fn execute(flags: &Flags, project: compose::Options, request: &Request) -> CommandResult {
-    let mut building = Building::read(flags)?;
+    let mut building = build::read_flags(flags)?;
     building.is_wanted = Some(true);
     building.keeps_results = true;
 
@@ -39,7 +42,7 @@ pub(crate) fn execute(flags: &Flags, project: compose::Options, request: &Reques
     // A dry run builds the images, but doesn't push them.
     let options = Options { building, selection, is_dry_run: !request.push, ..Options::default() };
     block_on(async {
-        let clients = match Clients::connect(flags).await {
+        let clients = match connect(flags).await {
             Ok(clients) => Some(clients),
             Err(CommandError::Failed(error)) if !request.push => {
                 warn(format_args!(
@@ -92,7 +95,8 @@ async fn build(
     let work = Work::select(&stack, project, &options, &agents, &mut findings)?;
     findings.report(false)?;
 
-    let made = work.run(clients.and_then(|clients| clients.registry.as_ref()), project, &options).await?;
+    let made =
+        build::run(&work, clients.and_then(|clients| clients.registry.as_ref()), project, &options).await?;
     let built = stack.builds.iter().filter(|build| made.contains_key(&build.repository));
     let services = built.map(|build| build.service.as_str()).collect::<Vec<_>>().join(", ");
     let summary = if services.is_empty() {

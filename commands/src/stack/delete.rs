@@ -11,17 +11,22 @@ use command_line::print;
 use model::stacks::StackChange;
 
 use super::arguments::{self, args};
-pub use super::logic::deletion::Request;
-use super::logic::deletion::{self, Deletion};
-use super::logic::facts::Facts;
-use super::logic::in_place;
-use super::logic::release::Current;
-use super::logic::source::Source;
-use super::read::{self, agents, files, siblings};
-use super::rollout::record::Lease;
-use super::rollout::{kept_images, release, secrets, teardown};
-use super::{Clients, RunFlags, ServerFlags, warn, with_timeout};
-use crate::volume::named::Records;
+use super::{connect, interaction};
+
+use super::files;
+use super::{RunFlags, ServerFlags};
+use stack::logic::files::in_place;
+pub use stack::logic::planner::deletion::Request;
+use stack::logic::planner::deletion::{self, Deletion};
+use stack::logic::planner::facts::Facts;
+use stack::logic::planner::source::Source;
+use stack::logic::release::Current;
+use stack::logic::volumes::records::Records;
+use stack::progress::warn;
+use stack::read::{self, agents, siblings};
+use stack::rollout::record::Lease;
+use stack::rollout::{kept_images, release, secrets, teardown};
+use stack::{Clients, with_timeout};
 
 /// How long the check of the running release may delay a deletion. It waits for agents that don't answer.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
@@ -65,7 +70,7 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
     let name = &source.name();
 
     block_on(async {
-        let clients = Clients::connect(flags).await?;
+        let clients = connect(flags).await?;
         let lease = Lease::new(&clients.master, name).map_err(failed)?;
         let work = async {
             with_timeout(timeout, lease.acquire(force_unlock)).await?;
@@ -82,11 +87,11 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
             }
             // The name of a native stack needn't be one of the user's paths.
             if removal.is_empty() && (source.project().is_some() || name.contains('/')) {
-                super::read::access::require_role(&clients.master, name).await?;
+                stack::read::access::require_role(&clients.master, name).await?;
             }
 
             let _ = print::text(&removal.describe());
-            teardown::confirm(&removal, request.yes).await?;
+            interaction::confirm(&removal, request.yes).await?;
 
             let is_deleted = matches!(last_change, StackChange::Delete(_));
             // Users who deploy with `down` and `up -d` would otherwise never have a good release.
@@ -137,7 +142,7 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
             let _ = print::line(&format!("{subject}: {outcome}"));
             Ok(last_change)
         };
-        lease.guard(Box::pin(work)).await.map_err(failed)
+        interaction::guard(&lease, Box::pin(work)).await.map_err(failed)
     })
 }
 

@@ -8,12 +8,11 @@ use command_line::invocation::{CommandError, CommandResult, Invocation, block_on
 use command_line::logging::Level;
 use command_line::print;
 use command_line::process::forbid_core_files;
+use stack::logic::planner::options::Options;
+use stack::read::stand_in;
 
 use super::arguments::{self, args};
-use super::logic::options::Options;
-use super::planning;
-use super::read::{files, stand_in};
-use super::{Clients, PlanFlags, ServerFlags};
+use super::{PlanFlags, ServerFlags, connect, files, planning};
 
 model::flags! {
     pub struct DiffFlags {
@@ -41,11 +40,11 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 
 fn compare(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&FLAGS, matches, Level::Command)?;
-    let options = Options { is_diff: true, is_dry_run: true, ..Options::read(&flags)? };
+    let options = Options { is_diff: true, is_dry_run: true, ..planning::read_options(&flags)? };
     forbid_core_files();
     let mut source = files::read(arguments::options(matches)?, &[])?;
     let (plan, _) = block_on(async {
-        let clients = Clients::connect(&flags).await.map_err(|error| source.prefer_own_errors(error))?;
+        let clients = connect(&flags).await.map_err(|error| files::prefer_own_errors(&source, error))?;
         stand_in::keep(&clients, &mut source).await.map_err(failed)?;
         Box::pin(planning::plan(&clients, &source, &options)).await.map_err(failed)
     })?;

@@ -1,46 +1,34 @@
 //! `tepui apply`, `diff`, `rollback` and `delete`: manage a stack that native definitions or Compose files describe.
 //!
-//! [`read`] collects the facts, [`logic`] makes a plan of them, and [`rollout`] carries it out. A label on each object
-//! names its stack, and the master keeps the stack's record and its releases.
+//! The crate [`stack`] plans and deploys. This module adds the flags, the terminal, the user's files and the builds.
 
 pub mod apply;
 pub(crate) mod arguments;
+mod build;
 pub(crate) mod build_only;
+mod checkout;
 pub mod delete;
 pub mod diff;
-#[cfg(test)]
-mod fixtures;
-pub(crate) mod logic;
+pub(crate) mod edited_files;
+mod files;
+pub(crate) mod interaction;
 pub(crate) mod one_off;
+pub(crate) mod origin;
+pub(crate) mod outdated_files;
 mod planning;
-pub(crate) mod read;
 pub mod rollback;
-pub(crate) mod rollout;
 
-use std::collections::BTreeMap;
-use std::future::Future;
 use std::time::Duration;
 
-use anyhow::anyhow;
-use client::{Chronos, Marathon, Master};
 use command_line::connection::{self, ChronosFlag, Connection, MarathonFlag, OptionalMasterFlag};
 use command_line::flags::Flags;
 use command_line::invocation::{CommandError, failed};
-use command_line::print::{self, visible};
-use compose::{Problem, Problems};
-use routing::warning::RouteWarning;
+use stack::Clients;
+use stack::logic::network::port_holders::Servers;
 
-use crate::cluster_images::registry::Registry;
-
-pub(crate) use read::agents::silent_agents;
-pub use rollout::build::{BuildFlags, BuilderFlags};
-pub(crate) use rollout::restart::RestartRelease;
-
-/// Maximum number of requests in parallel.
-pub(crate) const MAX_PARALLEL: usize = 32;
-
-/// Ends the error of a timeout.
-const RESUME_HINT: &str = "; run the command again to resume";
+pub use self::build::{BuildFlags, BuilderFlags};
+use self::checkout::LocalFiles;
+use crate::cluster_images::registry;
 
 model::flags! {
     /// The servers of the cluster.
@@ -93,85 +81,27 @@ model::flags! {
     }
 }
 
-pub(crate) struct Clients {
-    pub marathon: Marathon,
-    pub chronos: Chronos,
-    pub master: Master,
-    registry: Option<Registry>,
-    servers: logic::port_holders::Servers,
-    /// Whether this is a cluster of `tepui server`, which always has Chronos and DNS.
-    is_joined: bool,
-    /// Whether nothing says that the cluster has a Chronos.
-    pub is_chronos_optional: bool,
-}
+pub(crate) async fn connect(flags: &Flags) -> Result<Clients, CommandError> {
+    let connection = Connection::new(flags);
+    let marathon = connection.marathon()?;
+    let chronos = connection.chronos()?;
+    let master = marathon.registration(connection.optional_masters()?).await.map_err(failed)?.master;
+    let is_joined = flags.context.is_some() || flags.local_server.is_some();
+    let is_chronos_optional = !is_joined && !flags.typed::<ChronosFlag>().chronos.is_given();
+    let registry = Box::pin(registry::find(flags, &master)).await?;
+    let view = match &flags.context {
+        Some(context) => Some(&context.profile.view),
+        None => flags.local_server.as_ref().map(|server| &*server.view),
+    };
 
-impl Clients {
-    pub async fn connect(flags: &Flags) -> Result<Clients, CommandError> {
-        let connection = Connection::new(flags);
-        let marathon = connection.marathon()?;
-        let chronos = connection.chronos()?;
-        let master = marathon.registration(connection.optional_masters()?).await.map_err(failed)?.master;
-        let is_joined = flags.context.is_some() || flags.local_server.is_some();
-        let is_chronos_optional = !is_joined && !flags.typed::<ChronosFlag>().chronos.is_given();
-        let registry = Box::pin(Registry::find(flags, &master)).await?;
-        let view = match &flags.context {
-            Some(context) => Some(&context.profile.view),
-            None => flags.local_server.as_ref().map(|server| &*server.view),
-        };
-        let servers = view.map(logic::port_holders::Servers::of).unwrap_or_default();
-        Ok(Clients { marathon, chronos, master, registry, servers, is_joined, is_chronos_optional })
-    }
-}
-
-/// The problems of a stack, which are collected so that one run reports all of them.
-#[derive(Debug, Default)]
-pub(crate) struct Findings {
-    errors: Vec<Problem>,
-    warnings: Vec<Problem>,
-    /// Warnings that `--strict` doesn't turn into errors.
-    notes: Vec<Problem>,
-    /// The meaning of the `warnings` that are about routes.
-    route_warnings: BTreeMap<Problem, RouteWarning>,
-}
-
-impl Findings {
-    /// Adds the warning that a dry run has given as `text`.
-    fn add_scheduler_warning(&mut self, problem: Problem, text: &str) {
-        if let Some(warning) = RouteWarning::decode(text) {
-            self.route_warnings.insert(problem.clone(), warning);
-        }
-        self.warnings.push(problem);
-    }
-
-    /// Prints the warnings, and fails if there are errors.
-    fn report(mut self, is_strict: bool) -> anyhow::Result<()> {
-        if is_strict {
-            self.errors.append(&mut self.warnings);
-        }
-        self.warnings.append(&mut self.notes);
-        self.warnings.sort();
-        self.warnings.dedup();
-        arguments::warn(&self.warnings);
-        if self.errors.is_empty() { Ok(()) } else { Err(invalid(self.errors)) }
-    }
-}
-
-pub(crate) fn warn(text: impl std::fmt::Display) {
-    print::note(format_args!("tepui: warning: {}", visible(&text.to_string())));
-}
-
-/// One error with a line for each problem.
-fn invalid(mut problems: Vec<Problem>) -> anyhow::Error {
-    problems.sort();
-    problems.dedup();
-    arguments::invalid(Problems(problems))
-}
-
-async fn with_timeout<T>(
-    limit: Option<Duration>,
-    work: impl Future<Output = anyhow::Result<T>>,
-) -> anyhow::Result<T> {
-    let Some(limit) = limit else { return work.await };
-    let expired = |_| anyhow!("not finished after {limit:?}{RESUME_HINT}");
-    tokio::time::timeout(limit, work).await.map_err(expired)?
+    Ok(Clients {
+        servers: view.map(Servers::of).unwrap_or_default(),
+        checkout: Some(Box::new(LocalFiles)),
+        marathon,
+        chronos,
+        master,
+        registry,
+        is_joined,
+        is_chronos_optional,
+    })
 }

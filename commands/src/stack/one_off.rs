@@ -12,15 +12,17 @@ use compose::Node;
 use compose::stack::{LABEL, Object};
 use compose::translate::ids;
 use model::stacks::StackChange;
+use stack::logic::health::target::Wait;
+use stack::logic::planner::options::Options;
+use stack::logic::planner::services::ServiceSelection;
+use stack::progress::warn;
+use stack::read::stand_in;
+use stack::rollout;
+use stack::rollout::record::Lease;
 
-use super::logic::options::Options;
-use super::logic::services::ServiceSelection;
-use super::logic::target::Wait;
-use super::planning::plan;
-use super::read::{files, stand_in};
-use super::rollout::record::Lease;
-use super::rollout::{self, prebuilt};
-use super::{Clients, warn};
+use super::build::prebuilt;
+use super::planning::{self, plan};
+use super::{connect, files, interaction};
 
 /// Marks the task of a one-off container.
 pub(crate) const ONE_OFF_LABEL: (&str, &str) = ("tepui.stack.one_off", "true");
@@ -54,14 +56,19 @@ pub(crate) fn prepare(
     let node = project.services.get(service).cloned().unwrap_or_default();
 
     let selection = ServiceSelection { named, no_deps, no_recreate: true, ..ServiceSelection::default() };
-    let mut options =
-        Options { selection, prune: false, is_one_off: true, is_name_implied, ..Options::read(flags)? };
+    let mut options = Options {
+        selection,
+        prune: false,
+        is_one_off: true,
+        is_name_implied,
+        ..planning::read_options(flags)?
+    };
     let name = &source.name();
     let service_ids = ids(name, service);
 
     let mut prepared = None;
     let code = block_on(async {
-        let clients = Clients::connect(flags).await?;
+        let clients = connect(flags).await?;
         let lease = Lease::new(&clients.master, name).map_err(failed)?;
         stand_in::keep(&clients, &mut source).await.map_err(failed)?;
         let work = async {
@@ -107,7 +114,7 @@ pub(crate) fn prepare(
                 StackChange::Finish { is_success: true, message: format!("prepared a run of {service}") };
             Ok(if is_new { finish } else { StackChange::Release })
         };
-        lease.guard(Box::pin(work)).await.map_err(failed)
+        interaction::guard(&lease, Box::pin(work)).await.map_err(failed)
     })?;
     Ok(prepared.ok_or(code))
 }

@@ -1,43 +1,26 @@
-//! `tepui rollback`: returns a stack to an earlier [release](super::logic::release), also after a failed `apply --rollback`.
-//!
-//! The release takes the place of the files, and passes through the steps of [`apply`](super::apply) with `--prune`. Its
-//! number is stored in the stack's settings, so the same command resumes a rollback that has not succeeded.
+//! `tepui rollback`: finds the stack, and [returns it to an earlier release](stack::rollout::rollback).
 
-use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{anyhow, bail};
 use clap::{Arg, ArgMatches, Command};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandError, CommandResult, Invocation, block_on, failed};
 use command_line::logging::Level;
 use command_line::print::{self, visible};
 use command_line::process::forbid_core_files;
-use model::history::short_commit;
-use model::releases::ReleaseSummary;
-use model::stacks::{StackChange, StackRecord, StackSettings};
+use model::stacks::StackChange;
+use stack::read::release::fetch_record;
+use stack::read::{broken, siblings};
+use stack::rollout::record::Lease;
+use stack::rollout::rollback::Rollback;
+use stack::{Clients, with_timeout};
 
 use super::arguments::{self, args};
-use super::logic::broken::Broken;
-use super::logic::in_place;
-use super::logic::options::Options;
-use super::logic::plan::{self, Plan};
-use super::logic::release::baseline::Baseline;
-use super::logic::release::{Current, Restored, choice, lost};
-use super::logic::snapshot::Snapshot;
-use super::logic::source::Source;
-use super::logic::target::Wait;
-use super::read::release::{fetch_record, require_artifacts};
-use super::read::{broken, files, origin, siblings};
-use super::rollout::record::Lease;
-use super::rollout::{self, Outcome, release, teardown};
-use super::{Clients, RESUME_HINT, ServerFlags, planning, with_timeout};
-
-/// For the advice after a failed apply, whose cause may be an outage of the servers.
-const ADVICE_TIMEOUT: Duration = Duration::from_secs(5);
+use super::{ServerFlags, connect, files, interaction, origin};
 
 model::flags! {
     pub struct RollbackFlags {
@@ -90,7 +73,7 @@ pub(crate) fn execute(flags: &Flags, matches: &ArgMatches, project: &compose::Op
 
     forbid_core_files();
     block_on(async {
-        let clients = Clients::connect(flags).await?;
+        let clients = connect(flags).await?;
         let name = &Box::pin(find_stack(&clients, project)).await?;
         let lease = Lease::new(&clients.master, name).map_err(failed)?;
 
@@ -108,7 +91,8 @@ pub(crate) fn execute(flags: &Flags, matches: &ArgMatches, project: &compose::Op
             if requested.is_none() && rollback.undoes && std::io::stdin().is_terminal() {
                 let number = rollback.restored.summary.number;
                 print::note(format_args!("{name}: {}", rollback.alternative));
-                teardown::ask(&format!("Undo the last rollback, and deploy release {number} again?")).await?;
+                interaction::ask(&format!("Undo the last rollback, and deploy release {number} again?"))
+                    .await?;
             }
 
             // A release that stays is only checked, so each of its failures counts.
@@ -128,7 +112,7 @@ pub(crate) fn execute(flags: &Flags, matches: &ArgMatches, project: &compose::Op
             let _ = print::line(&format!("{name}: {message}\n{name}: {}", rollback.further_back));
             Ok(StackChange::Finish { is_success: true, message })
         };
-        lease.guard(Box::pin(work)).await.map_err(failed)
+        interaction::guard(&lease, Box::pin(work)).await.map_err(failed)
     })
 }
 
@@ -146,7 +130,7 @@ async fn find_stack(clients: &Clients, project: &compose::Options) -> Result<Str
             let record = fetch_record(clients, &name).await.map_err(failed)?.unwrap_or_default();
             let local = origin::of(&source);
             Box::pin(siblings::note(&clients.master, &name, &record, &local)).await;
-            if let Some(other) = origin::find_other(&record.origin, &local) {
+            if let Some(other) = model::stacks::find_other(&record.origin, &local) {
                 return Err(failed(anyhow!(
                     "the stack {name} belongs to another project, {}; if you mean that one, give -p {name}",
                     visible(other)
@@ -183,299 +167,4 @@ fn project_directory(project: &compose::Options) -> PathBuf {
         directory.pop();
     }
     directory
-}
-
-/// The record of a stack that exists. A lease creates an empty one for any name, and older versions kept none.
-async fn find_record(clients: &Clients, name: &str) -> anyhow::Result<StackRecord> {
-    let empty = || StackRecord { name: name.to_owned(), ..StackRecord::default() };
-    let record = fetch_record(clients, name).await?.unwrap_or_else(empty);
-    if record.history().next().is_none() {
-        let snapshot = Box::pin(Snapshot::fetch(clients)).await?;
-        if snapshot.owned_by(name).next().is_none() {
-            bail!("there is no stack {name} that you may view; `tepui compose ls` lists them");
-        }
-    }
-    Ok(record)
-}
-
-/// The [release before the last attempt](choice::release_before_attempt), if it still runs.
-async fn surviving_release(clients: &Clients, current: &mut Current) -> anyhow::Result<Option<Restored>> {
-    let Some(summary) = choice::release_before_attempt(&current.record).cloned() else { return Ok(None) };
-    let restored = Box::pin(current.restore(clients, &summary)).await?;
-    let is_running = Box::pin(current.runs(clients, &restored)).await?;
-    Ok(is_running.then_some(restored))
-}
-
-/// The newest good release that differs from what runs.
-async fn default_target(clients: &Clients, current: &mut Current) -> anyhow::Result<Restored> {
-    let name = current.record.name.clone();
-    let mut skipped = Vec::new();
-    for summary in current.record.releases.clone() {
-        let restored = Box::pin(current.restore(clients, &summary)).await?;
-        if Box::pin(current.runs(clients, &restored)).await? {
-            continue;
-        }
-
-        if choice::is_default(&current.record, &summary) {
-            if !skipped.is_empty() {
-                print::note(format_args!("{name}: skipping these releases: {}", choice::list(&skipped)));
-            }
-            return Ok(restored);
-        }
-        skipped.push(summary);
-    }
-
-    if skipped.is_empty() {
-        bail!(
-            "no release of {name} that differs from what runs is recorded yet; apply the earlier files instead"
-        );
-    }
-    bail!(
-        "the other releases of {name} were rolled back or never seen to work: {}; to return to one of them, give its number",
-        choice::list(&skipped)
-    )
-}
-
-/// A rollback that has passed all checks.
-struct Rollback {
-    restored: Restored,
-    plan: Plan,
-    /// Whether the release has survived a failed apply, so that the rollback only checks that it works.
-    stays: bool,
-    /// Whether it returns to the release that the last command has rolled back.
-    undoes: bool,
-    /// Says how to reach the release before this one.
-    further_back: String,
-    /// Says how to reach the release before the one that runs.
-    alternative: String,
-}
-
-impl Rollback {
-    /// Chooses the release, and plans the return to it. A dry run doesn't hold the lease.
-    async fn choose(
-        clients: &Clients,
-        lease: &Lease<'_>,
-        name: &str,
-        requested: Option<u64>,
-    ) -> anyhow::Result<Rollback> {
-        let record = Box::pin(find_record(clients, name)).await?;
-        let named = choice::named_target(&record, requested)?.cloned();
-        let mut current = Box::pin(Current::fetch(clients, record)).await?;
-        let refused = |error: anyhow::Error| anyhow!("{error:#}\ntepui: {name}: nothing was changed");
-
-        if named.is_none()
-            && let Some(restored) = Box::pin(surviving_release(clients, &mut current)).await?
-        {
-            let mut rollback =
-                Box::pin(Rollback::plan(clients, lease, restored, &current)).await.map_err(refused)?;
-            rollback.stays = true;
-            // Otherwise the next rollback would resume this one after a failure, and not go further back.
-            rollback.plan.settings.rollback_target = None;
-            return Ok(rollback);
-        }
-
-        let restored = match named {
-            Some(summary) => Box::pin(current.restore(clients, &summary)).await?,
-            None => Box::pin(default_target(clients, &mut current)).await?,
-        };
-        Box::pin(Rollback::plan(clients, lease, restored, &current)).await.map_err(refused)
-    }
-
-    async fn plan(
-        clients: &Clients,
-        lease: &Lease<'_>,
-        restored: Restored,
-        current: &Current,
-    ) -> anyhow::Result<Rollback> {
-        let record = &current.record;
-        let number = restored.summary.number;
-        let is_stored = choice::is_stored(record, number);
-        if is_stored {
-            // From here on, the images and file copies that the checks find are not evicted.
-            lease.update(StackChange::HoldRelease(number)).await?;
-        }
-
-        in_place::check_release(&restored.stack, &record.settings, &current.snapshot)?;
-        lost::check_volumes(&restored, current)?;
-        let source = Source::Release(Box::new(restored.clone()));
-        let options = Options { prune: true, ..Options::default() };
-        let (mut plan, _) = Box::pin(planning::plan(clients, &source, &options)).await?;
-        Box::pin(require_artifacts(clients, &restored, &plan)).await?;
-        restored.adapt(&mut plan);
-        if !is_stored {
-            // No later command could resume the return to a baseline.
-            plan.settings.rollback_target = None;
-        }
-
-        Ok(Rollback {
-            restored,
-            plan,
-            stays: false,
-            undoes: choice::just_left(record) == Some(number),
-            further_back: choice::further_back(record, number),
-            alternative: choice::further_back(
-                record,
-                record.releases.first().map_or(number, |newest| newest.number),
-            ),
-        })
-    }
-
-    /// Lets the `failing` apps that the rollback doesn't change go on failing.
-    fn excuse(&mut self, failing: &BTreeSet<String>) {
-        self.plan.broken = Broken::new(&self.plan, failing, &Snapshot::default(), true);
-    }
-
-    /// The release, a line for each change, and what stays as it is.
-    fn describe(&self) -> String {
-        let name = &self.plan.stack.name;
-        let ReleaseSummary { number, commit, .. } = &self.restored.summary;
-        let commit = if commit.is_empty() {
-            String::new()
-        } else {
-            format!(" of commit {}", visible(&short_commit(commit)))
-        };
-        if self.stays {
-            return format!(
-                "{name}: the last apply has not replaced release {number}{commit}, so the stack stays on it\n{}",
-                self.plan.describe()
-            );
-        }
-
-        let undo = if self.undoes { ", which undoes the last rollback" } else { "" };
-        let notes: String = self.restored.notes.iter().map(|note| visible(note) + "\n").collect();
-        format!(
-            "{name}: returning to release {number}{commit}{undo}\n{}{notes}{name}: a rollback runs no migration, changes no data \
-             and deletes no volume\n",
-            self.plan.describe()
-        )
-    }
-
-    /// Performs the rollback, and returns the result for the stack's history.
-    async fn run(&self, clients: &Clients, lease: &Lease<'_>) -> anyhow::Result<(String, Outcome)> {
-        let Rollback { restored, plan, stays, further_back, .. } = self;
-        let number = restored.summary.number;
-        // A closed pipe must not end the command with success before anything is changed.
-        let _ = print::text(&self.describe());
-
-        // The origin keeps its services until the end, since they tell which apps the last apply has stopped.
-        lease
-            .update(StackChange::Begin { origin: plan.origin.clone(), settings: plan.settings.clone() })
-            .await?;
-
-        let changes = async {
-            let outcome = Box::pin(rollout::run(clients, plan, Wait::Works, false)).await?;
-            Box::pin(teardown::run(clients, &plan.stack.name, &plan.removal)).await?;
-            anyhow::Ok(outcome)
-        };
-        let outcome = match changes.await {
-            Err(error) if *stays => {
-                // With a release in this entry, the next rollback doesn't take it for a failed apply.
-                Box::pin(release::keep_restored(lease, restored, &Outcome::default())).await;
-                bail!("release {number} still runs, but fails: {error:#}\ntepui: {further_back}");
-            }
-            result => result.with_context(|| format!("the rollback to release {number} has failed"))?,
-        };
-
-        let settings = StackSettings { separation: plan.separation.result, ..plan.settings.clone() };
-        lease.update(StackChange::Begin { origin: restored.final_origin(), settings }).await?;
-        Box::pin(release::keep_restored(lease, restored, &outcome)).await;
-        let verb = if *stays { "still runs" } else { "rolled back to" };
-        Ok((format!("{verb} release {number}"), outcome))
-    }
-}
-
-/// The baseline, or else the newest good release, as a failed apply finds it.
-struct LastGood {
-    restored: Restored,
-    current: Current,
-    /// Whether the stack still has its definitions.
-    is_running: bool,
-}
-
-async fn find_last_good(
-    clients: &Clients,
-    name: &str,
-    baseline: Option<Baseline>,
-) -> anyhow::Result<Option<LastGood>> {
-    let record = fetch_record(clients, name).await?.unwrap_or_default();
-    let summary = baseline.as_ref().map(|baseline| &baseline.summary).or(choice::last_good(&record));
-    let Some(summary) = summary.cloned() else { return Ok(None) };
-
-    let mut current = Box::pin(Current::fetch(clients, record)).await?;
-    let restored = match baseline {
-        Some(baseline) => Restored::new(&summary, baseline.release, &mut current),
-        None => Box::pin(current.restore(clients, &summary)).await?,
-    };
-    let is_running = Box::pin(current.runs(clients, &restored)).await?;
-    Ok(Some(LastGood { restored, current, is_running }))
-}
-
-/// Adds to the error of an apply that the last good release still runs, or else the command that returns to it.
-pub(crate) async fn advise(clients: &Clients, plan: &Plan, cause: anyhow::Error) -> anyhow::Error {
-    if !plan.has_changes() && !plan.is_resumed {
-        return cause;
-    }
-
-    let name = &plan.stack.name;
-    let found = with_timeout(Some(ADVICE_TIMEOUT), Box::pin(find_last_good(clients, name, None))).await;
-    let Some(last_good) = client::decoration(found).flatten() else { return cause };
-    let number = last_good.restored.summary.number;
-    if last_good.is_running {
-        anyhow!("{cause:#}\ntepui: {name}: still runs release {number}")
-    } else if in_place::check_release(&last_good.restored.stack, &plan.settings, &last_good.current.snapshot)
-        .is_err()
-    {
-        cause
-    } else {
-        anyhow!("{cause:#}\ntepui: `tepui rollback -p {name}` returns the whole stack to release {number}")
-    }
-}
-
-/// Returns to the last good release after a failed apply. The error has the cause and the result of the rollback.
-pub(crate) async fn undo(
-    clients: &Clients,
-    lease: &Lease<'_>,
-    failed_plan: &Plan,
-    baseline: Option<Baseline>,
-    cause: anyhow::Error,
-) -> anyhow::Error {
-    let name = &failed_plan.stack.name;
-    // A rollback leaves nothing to resume.
-    let cause = format!("{cause:#}").replace(RESUME_HINT, "");
-    let result = Box::pin(return_to_last_good(clients, lease, failed_plan, baseline, &cause)).await;
-    anyhow!(
-        "{cause}\ntepui: {name}: {}",
-        result.unwrap_or_else(|error| format!("not rolled back: {error:#}"))
-    )
-}
-
-async fn return_to_last_good(
-    clients: &Clients,
-    lease: &Lease<'_>,
-    failed_plan: &Plan,
-    baseline: Option<Baseline>,
-    cause: &str,
-) -> anyhow::Result<String> {
-    let name = &failed_plan.stack.name;
-    let has_baseline = baseline.is_some();
-    let last_good = Box::pin(find_last_good(clients, name, baseline)).await?;
-    let LastGood { restored, current, is_running } = last_good.context("no good release is recorded yet")?;
-    // Marathon may still be reverting a service, which the rollback then waits for. It also records a baseline.
-    if is_running && !has_baseline && plan::running(&restored.stack, &current.snapshot).is_empty() {
-        return Ok(format!(
-            "still runs release {}, so there is nothing to roll back",
-            restored.summary.number
-        ));
-    }
-
-    let mut rollback = Box::pin(Rollback::plan(clients, lease, restored, &current)).await?;
-    rollback.plan.passwords.add_all(&failed_plan.passwords);
-    rollback.excuse(&failed_plan.broken.excused);
-    rollback.plan.broken.limits_wait = true;
-    lease.record_failure(cause).await?;
-    let result = Box::pin(rollback.run(clients, lease)).await;
-    let is_success = result.is_ok();
-    let message = result.map_or_else(|error| format!("{error:#}"), |(message, _)| message);
-    lease.finish(is_success, &message).await;
-    Ok(format!("{message}\ntepui: {name}: {}", rollback.further_back))
 }

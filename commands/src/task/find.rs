@@ -1,11 +1,11 @@
 //! Finds the tasks that a user's text refers to. Pure.
 
 use anyhow::{anyhow, bail};
-use api::{InstanceId, PathId};
+use api::{InstanceId, JOB_PREFIX, PathId};
 use client::Task;
 use command_line::print::visible;
 
-use super::names::{JOB_PREFIX, fixed_name};
+use super::names::fixed_name;
 
 /// Maximum number of tasks that an error about several matches lists.
 const MAX_SHOWN: usize = 5;

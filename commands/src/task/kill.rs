@@ -15,10 +15,10 @@ use http::{Method, StatusCode};
 use model::flags::{BadFlag, invalid_flag};
 use model::services::STACK_LABEL;
 use serde_json::json;
+use stack::progress::warn_if_unknown;
 use wire::v1::agent::{Call, call};
 
 use super::{RunningTask, find_launched, task_argument};
-use crate::unknown::warn_if_unknown;
 
 model::flags! {
     pub struct KillFlags {

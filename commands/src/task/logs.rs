@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use api::stored_logs::LogQuery;
-use api::{InstanceId, PathId};
+use api::{InstanceId, JOB_PREFIX, PathId};
 use background::JoinSet;
 use clap::{ArgMatches, Command};
 use client::{Master, Outage, Sandbox, Task};
@@ -15,7 +15,6 @@ use command_line::invocation::CommandResult;
 use tokio::sync::watch;
 
 use super::find::{find_all, is_known};
-use super::names::JOB_PREFIX;
 use super::{expand_service, task_argument, task_of};
 use crate::compose::logs::StackLogs;
 use crate::compose::project::Scope;

@@ -3,11 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use api::InstanceId;
+use api::{InstanceId, JOB_PREFIX};
 use client::Task;
-
-/// Chronos: the names of a job's tasks begin with this.
-pub(crate) const JOB_PREFIX: &str = "ChronosTask:";
 
 /// The name of an app's or a job's task, which doesn't depend on what else runs: `shop_web.2c2ab1f6` for an instance,
 /// followed by the container in a pod, and the id for a run of a job. `None` for other tasks.

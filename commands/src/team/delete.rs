@@ -12,13 +12,13 @@ use command_line::invocation::{CommandResult, finish};
 use command_line::print;
 use security::access::{Path, TeamChange, advise_exemption};
 use serde_json::json;
+use stack::progress::warn_if_unknown;
 use tokio::time::{Instant, sleep};
 
 use super::definitions::Schedulers;
 use super::{name_argument, name_of, submit, unknown_team};
 use crate::policy::fetch_grants;
 use crate::policy::workloads::{Workloads, named};
-use crate::unknown::warn_if_unknown;
 
 /// Timeout for agents to return the addresses of a network, which they keep for 10 seconds after its last container.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);

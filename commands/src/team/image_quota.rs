@@ -9,9 +9,9 @@ use command_line::print;
 use model::cluster_images::NewQuota;
 use model::flags::invalid_flag;
 use model::size::format_bytes;
+use stack::registry::Registry;
 
-use crate::cluster_images::parse_quota;
-use crate::cluster_images::registry::Registry;
+use crate::cluster_images::{parse_quota, registry};
 
 pub(super) fn argument() -> Arg {
     Arg::new("images")
@@ -28,7 +28,7 @@ pub(super) fn parse(matches: &ArgMatches, team: &str) -> Result<Option<NewQuota>
 }
 
 pub(super) async fn find_registry(flags: &Flags, master: &Master) -> anyhow::Result<Option<Registry>> {
-    match Box::pin(Registry::find(flags, master)).await {
+    match Box::pin(registry::find(flags, master)).await {
         Ok(registry) => Ok(registry),
         Err(CommandError::Failed(error)) => Err(error),
         Err(CommandError::Usage(why)) => bail!("{why}"),

@@ -7,12 +7,12 @@ use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, TextTable};
 use serde_json::json;
+use stack::logic::volumes::records::Records;
 
 use super::{fetch_team, fetch_uncounted, name_argument, name_of};
 use crate::cluster_images::describe_quota;
 use crate::policy::{cell, rules};
 use crate::role;
-use crate::volume::named::Records;
 use crate::volume::quota::describe_share;
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<connection::MasterClientFlags>();

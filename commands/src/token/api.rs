@@ -8,6 +8,7 @@ use anyhow::{Context as _, bail};
 use authority::User;
 use authority::messages::{TOKEN_USES_PATH, TokenUse};
 use client::new_tokens::{CI_LIFETIME, administered_paths};
+
 pub use client::tokens::{ISSUED_TOKENS, JOIN_TOKENS, Token};
 use client::tokens::{TokenList, add_last_uses};
 use client::{Error, Masters, Optional as _, json_request};
@@ -24,7 +25,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::unknown::warn_if_unknown;
+use stack::progress::warn_if_unknown;
 
 /// Time in which a change of the master reaches the cluster service.
 const PROPAGATION_TIME: Duration = Duration::from_millis(300);

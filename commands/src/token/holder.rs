@@ -6,10 +6,10 @@ use client::new_tokens::{holder_warning, namesake_warning};
 use command_line::print::{self, visible};
 use sdk::http::HttpRequest;
 use security::access::{AccessRecord, Role};
+use stack::progress::warn_if_unknown;
 
 use super::api::TokenApi;
 use crate::access::root_warning::warn_if_root;
-use crate::unknown::warn_if_unknown;
 
 /// Completes and checks a holder, and returns the grants. It changes nothing without a master; the
 /// server makes the decisions.

@@ -8,8 +8,8 @@ use command_line::invocation::{CommandResult, finish, usage};
 use command_line::print::{self, visible};
 use model::named_volumes::VolumePath;
 use serde_json::json;
+use stack::logic::volumes::records::Records;
 
-use super::named::{self, Records};
 use super::{paths_for, volume_of};
 use crate::agents;
 
@@ -60,7 +60,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             }
         }
 
-        named::create(&master, &agent.id, path).await?;
+        stack::rollout::volumes::create(&master, &agent.id, path).await?;
         Ok((path.clone(), agent))
     })?;
 

@@ -10,8 +10,9 @@ use command_line::print::{self, visible};
 use model::overview::VolumeState;
 use model::volumes::Presence;
 use serde_json::json;
+use stack::read::trashed::fetch_trash;
 
-use super::{Kind, dependents, fetch_all, fetch_trash, find, named, volume_argument, volume_of};
+use super::{Kind, dependents, fetch_all, find, volume_argument, volume_of};
 
 model::flags! {
     pub struct ChangeFlags {
@@ -70,7 +71,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             volume.id
         );
 
-        named::await_copies(&master, &volume.volume).await?;
+        stack::read::named_volumes::await_copies(&master, &volume.volume).await?;
         if !is_confirmed && volume.record.as_ref().is_some_and(|record| record.state == Presence::Present) {
             let user_names = Box::pin(dependents::of(flags, &master, &marathon, volume)).await;
             let user_names = user_names
@@ -84,14 +85,14 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
 
         let deleted = if is_forced {
-            named::delete(&master, &volume.agent_id, &volume.volume).await
+            stack::rollout::volumes::delete(&master, &volume.agent_id, &volume.volume).await
         } else {
-            named::move_to_trash(&master, &volume.agent_id, &volume.volume).await
+            stack::rollout::volumes::move_to_trash(&master, &volume.agent_id, &volume.volume).await
         };
         match &volume.record {
             // Its only launch has failed before it created anything.
             Some(record) if record.state == Presence::Creating && volume.users.is_empty() => {
-                named::forget(&master, record).await?;
+                stack::rollout::volumes::forget(&master, record).await?;
                 if let Err(error) = deleted {
                     return Ok((volume.clone(), format!("only its record was removed ({error:#})")));
                 }

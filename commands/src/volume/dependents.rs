@@ -9,10 +9,10 @@ use command_line::connection::MarathonFlag;
 use command_line::flags::Flags;
 use model::overview::VolumeState;
 use model::replicas::{is_of_app, replica_of};
+use stack::logic::volumes::records::Records;
 
 use super::Volume;
 use super::jobs::Jobs;
-use super::named::Records;
 
 api::responses! {
     struct Definitions { apps: Vec<WithJson<App>> }

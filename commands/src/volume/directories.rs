@@ -15,13 +15,13 @@ use model::overview::VolumeState;
 use model::volumes::transfers::Step;
 use ring::digest::{SHA256, digest};
 use sdk::http::HttpRequest;
+use stack::progress::warn_if_unknown;
 use wire::query::encode;
 
 use super::restore::{Restore, parts};
 use super::session::{Session, random, transfer};
 use super::users::retry;
 use super::{Volume, change_trash, fetch_all, find, handover};
-use crate::unknown::warn_if_unknown;
 
 /// How many bytes of a reservation's UUID identify the directories.
 const HASH_BYTES: usize = 12;

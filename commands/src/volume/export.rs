@@ -18,7 +18,7 @@ use serde_json::json;
 use super::backup::CopyFlags;
 use super::lookup::text_of;
 use super::session::{Meter, Session, random, transfer, with_session};
-use super::{named, volume_argument, volume_of};
+use super::{volume_argument, volume_of};
 
 pub(super) use super::backup::FLAGS;
 
@@ -47,7 +47,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         volume.require_present()?;
 
         let job = match file {
-            Some(file) => named::id_of("export", &std::path::absolute(file)?.to_string_lossy()),
+            Some(file) => {
+                stack::read::named_volumes::id_of("export", &std::path::absolute(file)?.to_string_lossy())
+            }
             None => random()?.to_string(),
         };
         let job =
@@ -70,7 +72,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 
 /// Downloads the archive into a partial file, which a repeated command resumes, and renames it when it is complete.
 async fn save(session: &Session<'_>, job: &Transfer, name: &str) -> anyhow::Result<u64> {
-    let part_of = |run: &str| format!("{name}.{}.part", named::id_of("export", run));
+    let part_of = |run: &str| format!("{name}.{}.part", stack::read::named_volumes::id_of("export", run));
     let mut progress = session.poll(job).await?;
     // An earlier export whose partial file is gone can't be resumed, so a new one is started.
     if !progress.is_new && !Path::new(&part_of(&progress.run)).exists() {

@@ -11,7 +11,7 @@ use model::volumes::transfers::Step;
 use serde_json::json;
 
 use super::session::{Session, with_session};
-use super::{Volume, fetch_all, find, named, volume_argument, volume_of};
+use super::{Volume, fetch_all, find, volume_argument, volume_of};
 
 pub(super) use super::delete::CHANGE_FLAGS as FLAGS;
 
@@ -55,8 +55,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             )
         })?;
 
-        named::await_copies(&master, &record.path).await?;
-        named::forget(&master, record).await?;
+        stack::read::named_volumes::await_copies(&master, &record.path).await?;
+        stack::rollout::volumes::forget(&master, record).await?;
         Ok(volume.clone())
     })?;
 

@@ -14,13 +14,13 @@ use model::volumes::backups::BackupStatus;
 use model::volumes::operations::Source;
 use model::volumes::transfers::{Backup, Companion, VolumeRef};
 use serde_json::{Value, json};
+use stack::logic::volumes::records::Records;
 use tokio::time::{Instant, sleep};
 
 use super::backup_list::{BackupList, NoBackups};
 use super::backups::age;
 use super::follow::Interrupted;
 use super::lookup::Host;
-use super::named::Records;
 use super::session::{RETRY_INTERVAL, Session, confirm, with_session};
 use super::switch::Switch;
 use super::users::{group_of, workloads};

@@ -9,8 +9,8 @@ use command_line::print::visible;
 use model::overview::VolumeState;
 use model::volumes::operations::{Handover, Part};
 use model::volumes::transfers::VolumeRef;
+use stack::logic::volumes::records::Records;
 
-use super::named::Records;
 use super::session::Session;
 use super::users::retry;
 

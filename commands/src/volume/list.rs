@@ -100,7 +100,8 @@ pub(super) async fn fetch_unreachable(
     }
 
     if !volumes.is_empty() {
-        let backups = super::named::Records::fetch(master).await?.list.backups.unwrap_or_default();
+        let backups =
+            stack::logic::volumes::records::Records::fetch(master).await?.list.backups.unwrap_or_default();
         for volume in &mut volumes {
             let status = backups.statuses.iter().find(|candidate| {
                 candidate.volume.name == volume.volume && candidate.copy == volume.agent_id

@@ -6,9 +6,9 @@ use command_line::print::visible;
 use model::named_volumes::VolumePath;
 use model::overview::VolumeState;
 use model::volumes::transfers::VolumeRef;
+use stack::logic::volumes::records::Records;
 
 use super::list::fetch_unreachable;
-use super::named::Records;
 use super::session::Session;
 use super::{Volume, fetch_all, find, paths_for};
 

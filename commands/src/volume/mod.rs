@@ -21,7 +21,6 @@ mod import;
 mod jobs;
 mod list;
 mod lookup;
-pub(crate) mod named;
 mod purge;
 pub(crate) mod quota;
 mod relocate;
@@ -32,33 +31,28 @@ mod session;
 pub(crate) mod sources;
 mod switch;
 mod target;
-pub(crate) mod trashed;
 mod users;
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use api::labels::{FRAMEWORK_LABEL, RESERVATION_LABEL};
-use background::JoinSet;
 use clap::{Arg, ArgMatches, Command};
-use client::{AgentClient, Framework, Marathon, Master, Trash, Volumes, parse};
+use client::{Agent, AgentClient, Framework, Marathon, Master, Trash, Volumes};
 use command_line::flags::Flags;
 use command_line::group::{self, Member, members};
 use command_line::invocation::{CommandResult, Invocation};
 use command_line::print::{self, visible};
-use http::StatusCode;
-use hyper::body::Bytes;
-use model::overview::Reservation;
-use model::overview::VolumeState;
+use model::overview::{Reservation, VolumeState};
 use model::volumes::operations::Plan;
 use model::volumes::{ListedVolume, Presence, VolumeList, VolumeRecord};
-use sdk::http::HttpRequest;
 use security::access::Path;
-use wire::media;
+use stack::logic::volumes::records::Records;
+use stack::read::trashed;
+use stack::rollout::volumes::post;
 
 use super::reservation;
-use named::Records;
+
 pub(crate) use session::confirm;
 pub use target::read_target;
 
@@ -66,10 +60,6 @@ const COMMANDS: &[Member] = members![
     list, create, delete, restore, purge, forget, export, import, relocate as "move", backup, backups, schedule, target,
     quota
 ];
-/// A host may have failed before the master has noticed it.
-const TRASH_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of agents whose volumes are listed in parallel.
-const MAX_PARALLEL: usize = 64;
 
 pub fn describe(command: Command) -> Command {
     group::describe(command, "List, back up, restore, move and delete named and persistent volumes", COMMANDS)
@@ -207,30 +197,8 @@ fn describe_existing(row: &Reservation, app_volumes: &Volumes, frameworks: &[Fra
     })
 }
 
-/// The records in an agent's trash. An older agent has none.
-async fn fetch_trash(agent: &AgentClient) -> anyhow::Result<Trash> {
-    let reply = agent.send(&HttpRequest::get("/trash")).await?;
-    if reply.status == StatusCode::NOT_FOUND {
-        return Ok(Trash::default());
-    }
-    anyhow::ensure!(reply.status.is_success(), "{} {}", reply.status, reply.message());
-    parse(&reply.body).context("unexpected response")
-}
-
 async fn change_trash(agent: &AgentClient, query: &str) -> anyhow::Result<()> {
     post(agent, format!("/api/trash?{query}")).await
-}
-
-async fn post(agent: &AgentClient, path: String) -> anyhow::Result<()> {
-    let reply = agent.send(&HttpRequest::post(path, media::JSON, Bytes::new())).await?;
-    anyhow::ensure!(reply.status != StatusCode::CONFLICT, "{}", visible(&reply.message()));
-    anyhow::ensure!(
-        reply.status.is_success(),
-        "agent {agent}: {} {}",
-        reply.status,
-        visible(&reply.message())
-    );
-    Ok(())
 }
 
 /// Fetches the volumes of all agents, with those in their trash.
@@ -328,7 +296,7 @@ fn describe_named(row: ListedVolume, list: &VolumeList) -> Volume {
         id: if state == VolumeState::Missing {
             record.id.clone()
         } else {
-            named::id_of(&record.agent_id, &record.path)
+            stack::read::named_volumes::id_of(&record.agent_id, &record.path)
         },
         volume: record.path.clone(),
         kind: Kind::Named,
@@ -345,43 +313,16 @@ fn describe_named(row: ListedVolume, list: &VolumeList) -> Volume {
     }
 }
 
-/// Fetches the trash of the agents that are up, with a note for each that doesn't answer.
 async fn fetch_trashed(master: &Master, list: &VolumeList) -> anyhow::Result<Vec<Volume>> {
-    let mut agents = master.agents().await?;
-    // Reports may be some seconds old, so they are relied on only where asking all agents would take long.
-    let asks_all = agents.len() <= MAX_PARALLEL;
-    agents
-        .retain(|agent| !list.down.contains(&agent.id) && (asks_all || list.with_trash.contains(&agent.id)));
-
-    let mut volumes = Vec::new();
-    for agents in agents.chunks(MAX_PARALLEL) {
-        let mut requests = JoinSet::new();
-        for agent in agents {
-            let client = master.client_for(agent)?;
-            let template =
-                Volume { agent_id: agent.id.clone(), host: agent.hostname.clone(), ..Volume::default() };
-            requests.spawn(async move {
-                let fetched = tokio::time::timeout(TRASH_TIMEOUT, fetch_trashed_on(&client, &template)).await;
-                let fetched = fetched.unwrap_or_else(|_| Err(anyhow::anyhow!("the agent doesn't answer")));
-                fetched.with_context(|| format!("failed to list the trash on {}", template.host))
-            });
-        }
-
-        for fetched in requests.join_all().await {
-            match fetched {
-                Ok(trashed) => volumes.extend(trashed),
-                Err(error) => print::note(visible(&format!("{error:#}"))),
-            }
-        }
-    }
-    Ok(volumes)
+    let found = trashed::fetch_all(master, list).await?;
+    Ok(found.into_iter().flat_map(|(agent, trash)| volumes_in_trash(&agent, trash)).collect())
 }
 
-/// An agent's trashed volumes and Mesos' directories. `template` supplies the agent's id and host for each.
-async fn fetch_trashed_on(agent: &AgentClient, template: &Volume) -> anyhow::Result<Vec<Volume>> {
-    let trash = fetch_trash(agent).await?;
+/// An agent's trashed volumes and Mesos' directories.
+fn volumes_in_trash(agent: &Agent, trash: Trash) -> Vec<Volume> {
+    let template = Volume { agent_id: agent.id.clone(), host: agent.hostname.clone(), ..Volume::default() };
     let directories = trash.orphans.into_iter().map(|orphan| Volume {
-        id: named::id_of(&template.agent_id, &orphan.path),
+        id: stack::read::named_volumes::id_of(&template.agent_id, &orphan.path),
         volume: orphan.volume,
         state: VolumeState::Orphaned,
         role: orphan.role,
@@ -404,7 +345,7 @@ async fn fetch_trashed_on(agent: &AgentClient, template: &Volume) -> anyhow::Res
         disk: entry.disk,
         ..template.clone()
     });
-    Ok(volumes.chain(directories).collect())
+    volumes.chain(directories).collect()
 }
 
 /// Whether a volume is a named one outside of the trash, which can't be restored or purged.

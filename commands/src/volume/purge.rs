@@ -13,14 +13,12 @@ use command_line::print::{self, visible};
 use model::flags::Setting;
 use model::overview::VolumeState;
 use serde_json::json;
+use stack::read::trashed::fetch_trash;
 use wire::query::encode;
 
 use super::backups::Scope;
 use super::session::confirm;
-use super::{
-    Kind, Volume, change_trash, fetch_all, fetch_trash, find, is_live_named, label, volume_argument,
-    volume_of,
-};
+use super::{Kind, Volume, change_trash, fetch_all, find, is_live_named, label, volume_argument, volume_of};
 use crate::reservation;
 use crate::reservation::release::release;
 

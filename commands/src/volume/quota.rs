@@ -9,9 +9,9 @@ use serde_json::json;
 
 pub(super) use super::delete::CHANGE_FLAGS as FLAGS;
 use super::lookup::text_of;
-use super::named::Records;
 use super::session::with_session;
 use crate::scheduler::definition::parse_size;
+use stack::logic::volumes::records::Records;
 
 pub(super) fn describe(command: Command) -> Command {
     command

@@ -12,10 +12,10 @@ use model::overview::VolumeState;
 use model::volumes::operations::Source;
 use model::volumes::transfers::Step;
 use serde_json::json;
+use stack::logic::volumes::records::Records;
 
 use super::delete::ChangeFlags;
 use super::lookup::Host;
-use super::named::Records;
 use super::session::{Session, with_session};
 use super::switch::Switch;
 use super::users::{group_of, workloads};

@@ -15,6 +15,7 @@ use http::Method;
 use model::overview::VolumeState;
 use model::volumes::transfers::{Step, VolumeRef};
 use serde_json::{Value, json};
+use stack::read::trashed::fetch_trash;
 use wire::query::encode;
 
 use super::directories::{self, Attachment, Earlier};
@@ -22,9 +23,7 @@ use super::from_backup::{self, Request};
 use super::lookup::{text_of, to_argument};
 use super::session::{Session, transfer};
 use super::users::retry;
-use super::{
-    Kind, Volume, change_trash, fetch_all, fetch_trash, find, is_live_named, volume_argument, volume_of,
-};
+use super::{Kind, Volume, change_trash, fetch_all, find, is_live_named, volume_argument, volume_of};
 use crate::app::app_of;
 
 model::flags! {
@@ -186,7 +185,7 @@ async fn restore_named(
 
     let agent = master.agent(&volume.agent_id).await?;
     change_trash(&agent, &format!("action=restore&id={}", encode(&volume.id))).await?;
-    super::named::await_report(master, &volume.agent_id, &volume.volume, true).await?;
+    stack::read::named_volumes::await_report(master, &volume.agent_id, &volume.volume, true).await?;
     Ok(())
 }
 

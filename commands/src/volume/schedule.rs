@@ -11,15 +11,15 @@ use command_line::print::{self, TextTable};
 use model::time::format_duration;
 use model::volumes::backups::Schedule;
 use security::access::Path;
-use serde_json::{Value, json};
+use serde_json::json;
+use stack::logic::volumes::records::Records;
+use stack::logic::volumes::schedules::NO_TARGET;
+use stack::rollout::settings::change;
 
 use super::delete::ChangeFlags;
 use super::lookup::text_of;
-use super::named::Records;
 use super::paths_for;
 use super::session::with_session;
-
-pub(crate) const NO_TARGET: &str = "no volume is backed up until an admin runs `tepui volume target set`";
 
 model::flags! {
     pub struct ScheduleFlags {
@@ -46,11 +46,6 @@ pub(super) fn describe(command: Command) -> Command {
         .about("List the backup schedules, or change that of a path")
         .arg(Arg::new("path").value_name("PATH").help("A volume, app, stack or team, or / for all volumes"))
         .after_help("A schedule covers the volumes at its path and below. The longest path counts.")
-}
-
-/// The body of the request that sets the schedule of a path, or with `None` removes it.
-pub(crate) fn change(path: &str, schedule: Option<Schedule>) -> Value {
-    json!({"schedule": {"path": path, "schedule": schedule}})
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {

@@ -16,11 +16,10 @@ use model::volumes::backups::BackupOverview;
 use model::volumes::transfers::{CHUNK_BYTES, Progress, Step, Transfer, VolumeRef};
 use sdk::http::HttpRequest;
 use serde_json::{Value, json};
+use stack::logic::volumes::records::Records;
 use tokio::time::{Instant, sleep};
 use wire::media;
 use wire::query::encode;
-
-use super::named::Records;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(180);
 /// A leader that has lost its power never answers.

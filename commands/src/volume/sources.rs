@@ -8,10 +8,9 @@ use command_line::invocation::{CommandError, block_on, usage};
 use command_line::print::{self, visible};
 use model::named_volumes::is_volume_id;
 use model::volumes::VolumeList;
+use stack::logic::volumes::records::Records;
+use stack::progress::warn_if_unknown;
 use wire::query::encode;
-
-use super::named::Records;
-use crate::unknown::warn_if_unknown;
 
 /// Without an answer, the sources are host paths.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -46,7 +45,8 @@ pub(crate) fn named_paths(
                 // The ID of an existing volume is refused: taken as a name, it would create a new, empty volume.
                 let records = warn_if_unknown(SUBJECT, Records::fetch(&master).await).unwrap_or_default();
                 if let Some(record) = records.all().find(|record| {
-                    record.id == source || super::named::id_of(&record.agent_id, &record.path) == source
+                    record.id == source
+                        || stack::read::named_volumes::id_of(&record.agent_id, &record.path) == source
                 }) {
                     return Err(usage(format!(
                         "--volume: {source} is an ID; write {}",

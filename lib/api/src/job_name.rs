@@ -74,6 +74,9 @@ impl<'de> Deserialize<'de> for JobName {
     }
 }
 
+/// Begins the name of each task that Chronos starts.
+pub const JOB_PREFIX: &str = "ChronosTask:";
+
 #[cfg(test)]
 mod tests {
     use super::*;

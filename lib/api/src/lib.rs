@@ -31,4 +31,4 @@ pub use body::{SyntaxError, decode_text, read_body, read_values};
 pub use count::Count;
 pub use error::{ErrorBody, ErrorCode, ErrorDetail};
 pub use ids::{BadId, DeploymentId, InstanceId, PathId, ReservationId, Uuid, Version};
-pub use job_name::{BadJobName, JobName};
+pub use job_name::{BadJobName, JOB_PREFIX, JobName};

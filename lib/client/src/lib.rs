@@ -42,7 +42,7 @@ use tokio::time::Instant;
 pub use self::agent::{AgentClient, call_request};
 pub use self::chronos::Chronos;
 pub use self::error::{Error, Result, error_code, no_server};
-pub use self::marathon::{Details, Marathon, app_path, group_path, pod_path};
+pub use self::marathon::{Details, Marathon, app_path, group_path, pod_path, with_commit};
 pub use self::master::{Master, Masters};
 pub use self::mesos::*;
 pub use self::placement::describe_holds;

@@ -202,6 +202,14 @@ fn describe_detail(detail: &ErrorDetail) -> String {
     format!("{}: {}", detail.path, detail.texts().join("; "))
 }
 
+/// Adds a commit to the query of a request to Marathon.
+pub fn with_commit(target: &str, commit: &str) -> String {
+    if commit.is_empty() {
+        return target.to_owned();
+    }
+    format!("{target}{}commit={commit}", if target.contains('?') { '&' } else { '?' })
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;

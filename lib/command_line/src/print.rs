@@ -9,7 +9,7 @@ use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
 use crate::terminal;
 
-pub use client::text::{plain, visible};
+pub use client::text::{bytes, mebibytes, plain, visible};
 
 /// A column is never cut below this width.
 const MIN_COLUMN: usize = 8;
@@ -193,20 +193,6 @@ pub fn is_closed_pipe(error: &anyhow::Error) -> bool {
     let is_closed_output =
         |cause: &io::Error| cause.get_ref().is_some_and(|inner| inner.is::<ClosedOutput>());
     error.chain().filter_map(|cause| cause.downcast_ref()).any(is_closed_output)
-}
-
-/// Formats a size in bytes with a binary unit and at most one decimal, as the console does.
-pub fn bytes(count: u64) -> String {
-    mebibytes(count as f64 / f64::from(1 << 20))
-}
-
-/// Formats an amount of the resources `mem` and `disk` like [`bytes`].
-pub fn mebibytes(amount: f64) -> String {
-    // The size of each unit in MiB, as a power of two.
-    const UNITS: [(&str, i32); 4] = [("TiB", 20), ("GiB", 10), ("MiB", 0), ("KiB", -10)];
-    let (unit, exponent) =
-        UNITS.into_iter().find(|(_, power)| amount >= 2_f64.powi(*power)).unwrap_or(("B", -20));
-    format!("{} {unit}", plain((amount / 2_f64.powi(exponent) * 10.0).round() / 10.0))
 }
 
 #[cfg(test)]

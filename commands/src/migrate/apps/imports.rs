@@ -6,10 +6,10 @@ use client::Masters;
 use command_line::print::{self, visible};
 use model::text::shell_word;
 use model::volumes::VolumeRecord;
+use stack::logic::volumes::records::Records;
 
 use super::Options;
 use super::steps::Record;
-use crate::volume::named::Records;
 
 async fn fetch_copies(record: &Record, masters: &Masters) -> anyhow::Result<Vec<VolumeRecord>> {
     if record.imports.is_empty() {

@@ -4,10 +4,10 @@ use api::PathId;
 use api::definition::Definition;
 use client::{App, Deployment, view};
 use serde_json::Value;
+use stack::logic::health::verdict::{Demand, Evidence, Verdict, judge};
 
 use super::super::exported::{Exported, VolumeSet};
 use super::steps::{Record, State};
-use crate::stack::logic::verdict::{Demand, Evidence, Verdict, judge};
 
 /// Marathon 1.4 shows a stopped resident task as TASK_STAGING, so only its count of staged tasks tells.
 const LIVE_STATES: [&str; 4] = ["TASK_STARTING", "TASK_RUNNING", "TASK_KILLING", "TASK_UNREACHABLE"];

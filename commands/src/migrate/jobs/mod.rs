@@ -13,13 +13,13 @@ use http::{Method, StatusCode};
 use jiff::Timestamp;
 use sdk::http::HttpResponse;
 use serde_json::Value;
+use stack::logic::planner::job_order::JobOrder;
+use steps::{Interval, Pair, State, Step};
 use tokio::time::{Instant, sleep};
 
 use super::old::{Server, successful};
 use super::plan::{Entry, Planner};
 use super::{POLL_INTERVAL, Patience, Side};
-use crate::job::order::JobOrder;
-use steps::{Interval, Pair, State, Step};
 
 /// Ends the description of a job that a move has disabled.
 const MARK: &str = "[disabled by tepui migrate]";

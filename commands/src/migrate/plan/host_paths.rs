@@ -8,13 +8,13 @@ use client::{Agent, Master};
 use futures_util::future::join_all;
 use model::stacks::HostPath;
 use serde_json::{Value, json};
+use stack::MAX_PARALLEL;
 
 use super::super::demand::{Demand, items};
 use super::super::inspect::Verdict;
 use super::super::mounts::Mounts;
 use super::super::room::Room;
 use super::{Consent, Entry};
-use crate::stack::MAX_PARALLEL;
 
 /// A host without these files is on UTC, which a container then is too.
 const OPTIONAL_PATHS: [&str; 2] = ["/etc/localtime", "/etc/timezone"];

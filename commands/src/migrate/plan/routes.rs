@@ -9,6 +9,8 @@ use http::StatusCode;
 use routing::labels::{self, SERVICE_PORTS};
 use routing::route_check::{CheckedRoute, ROUTE_CHECK_PATH, RouteCheck, RouteState};
 use serde_json::{Value, json};
+use stack::logic::network::routes::{label_texts, routes_of};
+use stack::read::reachability::Reachability;
 use tokio::time::Instant;
 
 use super::super::clusters::Clusters;
@@ -16,8 +18,6 @@ use super::super::demand::{items, port_mappings, port_number};
 use super::super::inspect::Verdict;
 use super::super::old::successful;
 use super::super::selection::Inventory;
-use crate::app::reachability::Reachability;
-use crate::stack::logic::routes::{label_texts, routes_of};
 
 const ALTERNATIVE: &str = "or give --ignore_routes if clients don't use tepui's ingress";
 

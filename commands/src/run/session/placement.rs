@@ -3,12 +3,12 @@
 use client::Master;
 use model::volumes::{Demand, Obstacle, Placement, Terms, VolumeMap, VolumeUpdate, named_in};
 use security::access::Path;
+use stack::logic::volumes::records::Records;
 use wire::v1::scheduler::event::Message;
 
 use super::super::options::RunOptions;
 use super::super::team::labeled_path;
 use super::Run;
-use crate::volume::named::Records;
 
 /// The task's path: that of its path label, or else the one that its role and principal imply.
 fn workload(options: &RunOptions) -> Path {

@@ -38,7 +38,7 @@ const PURE: &[&str] = &[
     "services/dns/src/logic",
     "services/ensemble/src/logic",
     "lib/routing/src",
-    "commands/src/stack/logic",
+    "lib/stack/src/logic",
 ];
 
 /// Code that would make logic impure, and the reason.

@@ -4,7 +4,7 @@ use super::*;
 
 /// Directories, each with the modules of its crate that it must not import.
 const LAYERS: [(&str, &[&str]); 4] = [
-    ("commands/src/stack/logic/", &["stack::read", "stack::rollout"]),
+    ("lib/stack/src/logic/", &["read", "rollout", "progress"]),
     ("commands/src/volume/", &["stack", "compose"]),
     ("commands/src/stack/", &["compose"]),
     ("agent/src/service/disk/", &["api"]),

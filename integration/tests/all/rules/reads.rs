@@ -2,7 +2,8 @@
 
 use super::*;
 
-const CLIENTS: [&str; 4] = ["cli/src/", "commands/src/", "lib/client/src/", "lib/command_line/src/"];
+const CLIENTS: [&str; 5] =
+    ["cli/src/", "commands/src/", "lib/client/src/", "lib/command_line/src/", "lib/stack/src/"];
 /// Code that copies streams of bytes, where an error means that the other side has closed.
 const STREAMS: [&str; 2] = ["commands/src/container_io/", "commands/src/run/session/streams.rs"];
 /// Calls whose own error is not that of a request.

@@ -3,6 +3,7 @@
 
 mod app;
 mod job;
+mod network;
 mod pod;
 mod shared;
 
@@ -13,6 +14,7 @@ use serde_json::Value;
 
 pub use app::{APP, GROUP};
 pub use job::JOB;
+pub use network::NETWORK;
 pub use pod::POD;
 
 /// Maximum number of characters of a value that a response repeats.

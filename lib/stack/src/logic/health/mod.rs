@@ -1,0 +1,9 @@
+//! Whether apps work, and how long a deploy waits for them.
+
+pub mod broken;
+pub mod outages;
+pub mod requests;
+pub mod status;
+pub mod target;
+pub mod tasks;
+pub mod verdict;

@@ -1,0 +1,18 @@
+//! The planner. Start at [`prepare::plan`], which makes a [`plan::Plan`] of the [`facts`].
+
+pub mod agents;
+pub mod deletion;
+pub mod dry_run;
+pub mod facts;
+pub mod findings;
+pub mod job_order;
+pub mod options;
+pub mod plan;
+pub mod prepare;
+pub mod probes;
+pub mod removal;
+pub mod services;
+pub mod snapshot;
+pub mod source;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,403 @@
+//! The planner: makes the plan of a stack from its files and the [facts](super::facts).
+
+use std::collections::BTreeSet;
+
+use anyhow::bail;
+use client::text::visible;
+use compose::Location;
+use compose::stack::{Kind, Stack};
+use compose::translate::{self, Earlier};
+use model::overview::FieldChange;
+use model::secrets::SecretPath;
+use model::stacks::{StackRecord, StackSettings, find_other};
+
+use super::dry_run::{self, Located};
+use super::facts::{Facts, Halt, Question, Step};
+use super::findings::Findings;
+use super::options::Options;
+use super::plan::{self, Plan};
+use super::removal::{Removal, Selection, Stop};
+use super::snapshot::{Key, Snapshot};
+use super::source::Source;
+use crate::logic::definitions::define::{Defined, define};
+use crate::logic::definitions::{
+    dockerenv, earlier_rules, mount_diff, mount_points, privileges, restarts, unrecognized,
+};
+use crate::logic::files::project_files::{self, Directory};
+use crate::logic::files::{in_place, outdated_secrets, secrets};
+use crate::logic::images::{pull_secret, separate_jobs};
+use crate::logic::network::default_route::{Assignment, shadowing};
+use crate::logic::network::{addresses, firewall, networks, port_limits, ports, routes, separation, subnet};
+use crate::logic::placement::hosts::Hosts;
+use crate::logic::placement::{self, capacity, requirements};
+use crate::logic::volumes::{namesakes, renames, replica_volumes, schedules, succession, volume_owners};
+
+/// Makes the plan, and runs all checks on it.
+pub fn plan(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Findings)> {
+    let Facts { snapshot, agents, records, record, .. } = facts;
+    let settings = stored_settings(facts, source);
+    let exists = snapshot.owned_by(&facts.name).next().is_some() || !settings.volumes.is_empty();
+    let remark = if exists { check_origin(facts, options.adopt)? } else { None };
+
+    let mut options = Options {
+        is_old_cluster: record.is_none(),
+        lacks_subpaths: !records.list.mounts_subpaths
+            || agents.iter().any(|state| state.mounts_subpaths == Some(false)),
+        may_introduce_dockerenv: record.as_ref().is_some_and(|record| {
+            let record = StackRecord { settings: settings.clone(), ..record.clone() };
+            dockerenv::may_introduce(&record, &records.list, agents)
+        }),
+        ..options.with_stored(settings)
+    };
+    if source.project().is_some() {
+        renames::check_name(facts, &options)?;
+        in_place::apply_flag(facts, &mut options)?;
+    }
+    let (mut plan, mut findings) = choose_mounts(facts, source, &options)?;
+
+    in_place::check(facts, source, &plan, &mut findings)?;
+    in_place::check_docker(facts, &plan, &options)?;
+    renames::check_directory(facts, &plan, &options)?;
+    plan.remarks.extend(renames::describe_shared_paths(facts, &plan));
+    plan.remarks.extend(in_place::describe_copies(facts, &plan, &options));
+    volume_owners::spare_foreign(facts, &mut plan.removal, &plan.stack)?;
+    note_unlimited(&plan, &options, &mut findings);
+    port_limits::note(&plan, snapshot, agents, &mut findings);
+    succession::note_volumes(facts, &plan.stack, &mut findings)?;
+    namesakes::note(source, &plan.stack, records, &mut findings);
+    plan::check_deployments(&plan, snapshot, &mut findings);
+    separation::complete(&mut plan, snapshot, agents, &mut findings);
+    routes::check(&plan, snapshot, &mut findings);
+    if let Some(stand_in) = source.project().and_then(|project| project.stand_in.as_ref()) {
+        routes::announce(stand_in, &mut plan, snapshot, &mut findings);
+    }
+    shadowing::check(facts, &plan, &mut findings)?;
+    privileges::check(facts, &plan, &mut findings)?;
+    capacity::check(facts, &plan, &mut findings)?;
+    replica_volumes::check_scheduler(facts, &plan, &mut findings)?;
+    outdated_secrets::check_newer(facts, &plan, &mut findings)?;
+    mount_points::check(&plan.stack, &mut findings);
+    separate_jobs::note(&plan, &facts.snapshot, &mut findings);
+    separate_jobs::note_left_out(&plan, &facts.snapshot, &mut findings);
+
+    plan.origin = facts.origin.clone();
+    plan.remarks.extend(remark);
+    if facts.has_agents {
+        plan.silent_agents = Some(records.list.down.iter().cloned().collect());
+    }
+    if let Some(mounts) = &plan.stack.mounts {
+        plan.settings.mounts.clone_from(mounts);
+    }
+    plan.schedules = schedules::plan(&plan.stack, records.list.backups.as_ref(), &mut findings);
+    for volume in plan.stack.placement_sets.iter().flat_map(|set| &set.volumes) {
+        if volume.external {
+            plan.settings.volumes.remove(&volume.path);
+        } else {
+            plan.settings.volumes.insert(volume.path.clone());
+        }
+    }
+    Ok((plan, findings))
+}
+
+/// The settings of the stack's record that still apply.
+fn stored_settings(facts: &Facts, source: &Source) -> StackSettings {
+    let Some(record) = &facts.record else { return StackSettings::default() };
+    let mut settings = StackSettings { rollback_target: None, ..record.settings.clone() };
+    if facts.has_agents {
+        settings.volumes.retain(|path| facts.snapshot.volumes.contains(path));
+    }
+
+    // Native definitions may reuse the name of a deleted project if they leave its volumes alone.
+    if let Source::Native(native) = source
+        && facts.snapshot.owned_by(&facts.name).next().is_none()
+        && find_other(&record.origin, &facts.origin).is_some()
+    {
+        let mut mounted = native.stack.objects.iter().flat_map(|object| object.definition.named_volumes());
+        if !mounted.any(|path| settings.volumes.contains(&path)) {
+            settings.volumes.clear();
+        }
+    }
+    settings
+}
+
+/// Refuses the stack of another project. Returns a remark if it was last applied from another directory.
+fn check_origin(facts: &Facts, adopts: bool) -> anyhow::Result<Option<String>> {
+    let Facts { name, origin, record: Some(record), .. } = facts else { return Ok(None) };
+    if !adopts && let Some(other_origin) = find_other(&record.origin, origin) {
+        bail!(
+            "the stack {name} belongs to another project, {}; give this one its own name with -p, or take over that \
+             stack and its volumes with --adopt",
+            visible(other_origin)
+        );
+    }
+
+    let directory = &record.origin.directory;
+    Ok(match &record.last_result {
+        Some(last) if *directory != origin.directory => {
+            Some(format!("{name}: last applied from another directory, {directory}, by {}", last.user))
+        }
+        _ => None,
+    })
+}
+
+/// The plan in which nested mounts share a volume, unless their services can be placed only without that.
+fn choose_mounts(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Findings)> {
+    let (plan, findings) = choose_rules(facts, source, options.clone())?;
+    if !plan.lacks_agent || source.project().is_none() {
+        return Ok((plan, findings));
+    }
+
+    match choose_rules(facts, source, Options { has_literal_mounts: true, ..options.clone() }) {
+        Ok((literal, mut remaining)) if remaining.errors.is_empty() => {
+            remaining.notes.extend(findings.errors.iter().map(translate::explain_literal_mounts));
+            Ok((literal, remaining))
+        }
+        Ok(_) | Err(Halt::Fail(_)) => Ok((plan, findings)),
+        Err(question) => Err(question),
+    }
+}
+
+/// The plan in which only the services that are replaced anyway get the current rules.
+fn choose_rules(facts: &Facts, source: &Source, mut options: Options) -> Step<(Plan, Findings)> {
+    let Facts { snapshot, agents, .. } = facts;
+    let Some(project) = source.project() else { return draft(facts, source, &options) };
+
+    let has_old_agent = agents.iter().any(|state| state.keeps_files == Some(false));
+    let newest = options
+        .is_old_cluster
+        .then_some(Earlier::FirstFormat)
+        .or(has_old_agent.then_some(Earlier::SecondFormat));
+    let mut unchanged = if options.is_old_cluster {
+        earlier_rules::Unchanged::default()
+    } else {
+        earlier_rules::candidates(project, snapshot, &mut options)
+    };
+
+    // Plans again until none of the services that keep their earlier rules is replaced.
+    loop {
+        options.earlier.clone_from(&unchanged.earlier);
+        options.lacking.clone_from(&unchanged.lacking);
+        if let Some(newest) = newest {
+            earlier_rules::limit(&mut options.earlier, newest, project, snapshot);
+        }
+        let draft = draft(facts, source, &options)?;
+        if !unchanged.drop_replaced(&draft.0, snapshot) {
+            return Ok(draft);
+        }
+    }
+}
+
+/// Warns about missing memory limits when one of those services is created or changed.
+fn note_unlimited(plan: &Plan, options: &Options, findings: &mut Findings) {
+    if let Some((problem, objects)) = &plan.stack.unlimited
+        && !options.is_one_off
+        && objects.iter().any(|index| plan.actions[*index].replaces())
+    {
+        findings.notes.push(problem.clone());
+    }
+}
+
+/// Makes the plan for one choice of [`Options::earlier`]: defines the stack, assigns addresses, ports and agents, has
+/// the schedulers compare it, and adds the removals and the changes of files.
+fn draft(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Findings)> {
+    let Facts { snapshot, agents, records, .. } = facts;
+    let Defined { mut stack, disabled, passwords, images, mut findings } =
+        define(facts, source, options, agents)?;
+    images.check(options, agents, &mut findings);
+    snapshot.require_chronos(&stack)?;
+    if !snapshot.renamed_jobs(&stack).is_empty() {
+        return Err(Question::JobNames(Box::new(stack)).into());
+    }
+
+    // A release has the pull secret with which it was deployed.
+    if !matches!(source, Source::Release(_))
+        && let Some(secret) =
+            options.settings.pull_secret.as_ref().and_then(|path| path.parse::<SecretPath>().ok())
+    {
+        pull_secret::add(&mut stack, &secret);
+    }
+
+    let mut settings = options.settings.clone();
+    if source.is_compose() {
+        let imported = dockerenv::imported(&settings, records.all());
+        dockerenv::apply(&mut stack, &mut settings, snapshot, &imported, options.may_introduce_dockerenv);
+    }
+
+    plan::check_ownership(&stack, snapshot, options.adopt, &mut findings);
+    plan::keep_counts(&mut stack, snapshot);
+    if let Some(project) = source.project() {
+        separation::assign(&mut stack, snapshot, project, &options.selection)?;
+    }
+    if matches!(source, Source::Native(_)) {
+        unrecognized::keep_generations(&mut stack, snapshot);
+    }
+
+    let addresses = choose_addresses(facts, &mut stack, source, options, &mut findings)?;
+    let mut assignment = Assignment::default();
+    if source.is_compose() {
+        assignment = ports::assign(facts, &mut stack, source.project(), options, &mut findings)?;
+        firewall::check(facts, &stack, &mut findings)?;
+        requirements::check_agents(&stack, agents, !facts.is_joined, &mut findings);
+    }
+
+    let skipped = source.project().map(|project| options.selection.skipped(project, &stack));
+    let skipped = skipped.transpose()?.unwrap_or_default();
+    let hosts = Hosts::new(facts, &stack, options.settings.hosts.clone())?;
+    let cluster = placement::Cluster { snapshot, agents, records, hosts: &hosts };
+    let placed = placement::place(&mut stack, &skipped, cluster, options.force, &mut findings);
+
+    let directories = project_files::list(&stack, source.project());
+    let secrets = secrets::resolve(facts, &mut stack, &mut findings)?;
+
+    let nodes = if let Source::Native(native) = source { native.nodes.as_slice() } else { &[] };
+    let located = Located { stack: &stack, nodes };
+    let mut changes = dry_run::compare(facts, located, &skipped, &secrets, &mut findings)?;
+    if placed.unpin_changed(&mut stack, &changes) {
+        let located = Located { stack: &stack, nodes };
+        let repeated = &mut Findings::default();
+        changes = dry_run::compare(facts, located, &skipped, &secrets, repeated)?;
+    }
+
+    let mut plan = Plan {
+        stack,
+        volumes: placed.volumes,
+        given_up: placed.given_up,
+        lacks_agent: placed.lacks_agent,
+        secrets,
+        passwords,
+        settings,
+        default_routes: assignment.ports,
+        is_compose: source.is_compose(),
+        ..Plan::default()
+    };
+    plan.settings.hosts.extend(placed.hosts);
+    plan.settings.addresses = addresses;
+    plan.settings.pulled.extend(images.moved_for_jobs());
+    plan.remarks.extend(images.remark);
+
+    plan.unrecognized = unrecognized::restart(&mut plan.stack, &changes);
+    add_actions(&mut plan, changes, snapshot);
+    if let Some(project) = source.project() {
+        options.selection.adapt(&mut plan, project, snapshot)?;
+    }
+    if let Some(claim) = assignment.claim {
+        claim.add_to(&mut plan);
+    }
+
+    add_removals(facts, &mut plan, &disabled, options, &mut findings)?;
+    add_file_changes(facts, &mut plan, &directories, options, &mut findings)?;
+    Ok((plan, findings))
+}
+
+/// Compares the directories of the services that get a new container with their volumes.
+fn add_file_changes(
+    facts: &Facts,
+    plan: &mut Plan,
+    directories: &[Directory],
+    options: &Options,
+    findings: &mut Findings,
+) -> Step<()> {
+    project_files::note_early_copies(plan, directories, &facts.snapshot, options, findings);
+    let is_due = |directory: &&Directory| {
+        let is_selected = !plan.skipped.contains(&plan.stack.objects[directory.object].id);
+        let is_overwritten = is_selected && options.overwrite_files && !options.is_one_off;
+        plan.actions[directory.object].is_change() || directory.is_run(options) || is_overwritten
+    };
+    let directories = directories.iter().filter(is_due).collect();
+    let files = project_files::check(facts, &plan.stack, options, directories, findings)?;
+
+    for changes in &files {
+        if changes.is_forced() && !options.is_one_off {
+            restarts::restart(plan, changes.object, "to overwrite files");
+        }
+    }
+    plan.files = files;
+    Ok(())
+}
+
+/// Decides about the objects that are no longer in the files.
+fn add_removals(
+    facts: &Facts,
+    plan: &mut Plan,
+    disabled: &BTreeSet<Key>,
+    options: &Options,
+    findings: &mut Findings,
+) -> Step<()> {
+    let Facts { snapshot, agents, .. } = facts;
+    let stack = &plan.stack;
+    let mut leftovers = plan::leftovers(stack, snapshot, disabled);
+    leftovers.retain(|key| !plan.former_kinds.contains(key));
+    if !leftovers.is_empty() && !plan.is_compose {
+        let beside = facts.answers.siblings.as_ref().ok_or(Question::Siblings)?;
+        for key in leftovers.extract_if(.., |key| beside.contains_key(key)) {
+            if options.prune {
+                let why = format!("{key} stays, because {} defines it", beside[&key].display());
+                findings.notes.push(Location::default().problem(why));
+            }
+        }
+    }
+
+    plan.predecessors = succession::predecessors(stack, snapshot, &leftovers, options.prune, findings);
+    let former_apps: Vec<Key> =
+        plan.handovers.values().filter(|key| key.kind == Kind::App).cloned().collect();
+    plan.predecessors.extend(succession::predecessors(stack, snapshot, &former_apps, true, findings));
+    if !options.prune {
+        let reported = leftovers.drain(..).filter(|key| !snapshot.objects[key].is_stopped());
+        let note =
+            |key| Location::default().problem(format!("{key} is no longer in the files; --prune removes it"));
+        findings.notes.extend(reported.map(note));
+    }
+
+    succession::drop_claim_warnings(&leftovers, findings);
+    plan.job_order = plan::order_jobs(stack, snapshot, &leftovers, findings);
+    let running = plan::running(stack, snapshot);
+    let is_blocker = |key: &&Key| running.iter().any(|deployment| deployment.affects(&key.id));
+    plan.blockers =
+        leftovers.iter().chain(&former_apps).filter(is_blocker).map(|key| Stop::of(key, snapshot)).collect();
+
+    let selection = Selection { keys: leftovers, stack, is_stack_kept: true, destroys: options.volumes };
+    plan.removal = Removal::plan(&selection, snapshot, agents);
+    plan.is_resumed = !running.is_empty();
+    Ok(())
+}
+
+/// Turns the results of the dry runs into actions.
+fn add_actions(plan: &mut Plan, changes: Vec<Vec<FieldChange>>, snapshot: &Snapshot) {
+    let team = plan.stack.name.split('/').next();
+    for (object, mut changes) in plan.stack.objects.iter().zip(changes) {
+        let role =
+            changes.iter().find(|change| change.field == "role").and_then(|change| change.new.as_str());
+        let default_role = if object.one_shot { team } else { None };
+        if let Some(role) = role.or(default_role) {
+            plan.roles.insert(object.id.clone(), role.to_owned());
+        }
+        if plan.is_compose
+            && let Some(deployed) = snapshot.find(object)
+        {
+            mount_diff::rewrite(&mut changes, &deployed.definition, &object.definition);
+        }
+        plan.actions.push(plan::action(object, snapshot, changes));
+    }
+}
+
+/// Gives new networks their subnets, and services their addresses.
+fn choose_addresses(
+    facts: &Facts,
+    stack: &mut Stack,
+    source: &Source,
+    options: &Options,
+    findings: &mut Findings,
+) -> Step<addresses::Remembered> {
+    let snapshot = &facts.snapshot;
+    let remembered = &options.settings.addresses;
+    let mut subnets = networks::Subnets { remembered: remembered.clone(), ..networks::Subnets::default() };
+    if stack.objects.iter().any(|object| networks::needs_subnet(object, snapshot)) {
+        subnets.taken = subnet::taken(&snapshot.networks, facts.addresses()?);
+        let records = facts.stack_records()?;
+        subnets.reserved =
+            records.iter().flat_map(|record| addresses::subnets(&record.settings.addresses)).collect();
+    }
+    networks::complete(stack, snapshot, subnets, source.is_compose(), findings);
+    addresses::assign(stack, snapshot, remembered, findings);
+    Ok(addresses::remember(stack, snapshot))
+}

@@ -1,0 +1,9 @@
+//! The named volumes of a stack: their owners, their names over time, and their backups.
+
+pub mod namesakes;
+pub mod records;
+pub mod renames;
+pub mod replica_volumes;
+pub mod schedules;
+pub mod succession;
+pub mod volume_owners;

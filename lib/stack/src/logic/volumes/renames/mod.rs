@@ -1,0 +1,244 @@
+//! Refuses what starts on the wrong data after a project was renamed. No I/O.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use anyhow::anyhow;
+use api::definition::Definition;
+use api::labels::IN_PLACE_LABEL;
+use client::text::visible;
+use compose::translate::ids;
+use model::stacks::{HostPath, MountPlace, StackRecord};
+
+use crate::logic::files::in_place;
+use crate::logic::planner::facts::{Facts, Step};
+use crate::logic::planner::options::Options;
+use crate::logic::planner::plan::Plan;
+
+/// A host path that a service of the plan starts to write, or from which it gets a new writable copy.
+struct NewUse<'a> {
+    definition: &'a Definition,
+    path: String,
+    is_copy: bool,
+}
+
+/// A running service of another stack that writes the files of a [`NewUse`].
+struct Writer<'a> {
+    stack: &'a str,
+    definition: &'a Definition,
+    /// The path as that service has mounted it.
+    path: &'a str,
+    /// The directory in which it runs in place, if its path is the same only relative to that.
+    former_directory: Option<&'a str>,
+    new_use: &'a NewUse<'a>,
+}
+
+impl Writer<'_> {
+    /// Whether both stacks run a service of the same name or image on the files.
+    fn is_same_service(&self) -> bool {
+        let [planned, other] = [self.new_use.definition, self.definition];
+        planned.id().rsplit('/').next() == other.id().rsplit('/').next()
+            || (!planned.image().is_empty() && planned.image() == other.image())
+    }
+}
+
+/// Refuses to start on the files that the project still writes under another name: as a second writer, or on a copy of
+/// them. Other projects may share a path, and so may the stacks of one directory that are named with `-p`.
+pub fn check_directory(facts: &Facts, plan: &Plan, options: &Options) -> Step<()> {
+    if options.force {
+        return Ok(());
+    }
+
+    let name = &facts.name;
+    let uses = find_new_uses(facts, plan);
+    let (same, elsewhere): (Vec<_>, Vec<_>) =
+        find_writers(facts, &uses).into_iter().partition(|writer| writer.former_directory.is_none());
+    let refuse = |writer: &Writer<'_>, under: &str, advice: &str| {
+        let NewUse { path, is_copy, .. } = writer.new_use;
+        let risk = if *is_copy {
+            format!("{name} would start on a copy that is outdated at once")
+        } else {
+            "two writers can corrupt its data".to_owned()
+        };
+        let stack = writer.stack;
+        Err(anyhow!(visible(&format!("the stack {stack} still writes {path}{under}, and {risk}; {advice}")))
+            .into())
+    };
+
+    if let Some(writer @ Writer { stack, path, .. }) = find_moved(facts, &elsewhere)? {
+        let advice = format!(
+            "run `tepui compose -p {stack} stop`, and then `tepui compose -p {stack} up -d --in_place --adopt` here, or give \
+             --force if these are other files"
+        );
+        return refuse(writer, &format!(" under its former name {path}"), &advice);
+    }
+
+    let old_place = facts.record.as_ref().and_then(|record| in_place::stored(&record.settings));
+    let is_moving = old_place.is_some() && old_place != in_place::stored(&plan.settings);
+    for writer @ Writer { stack, .. } in &same {
+        let sharing = if is_moving {
+            "--force".to_owned()
+        } else if options.is_name_implied && is_former_name(facts, writer)? {
+            format!("`-p {name}`")
+        } else {
+            continue;
+        };
+        let advice = format!(
+            "to go on with {stack}, give `-p {stack}`. To replace it with {name}, first run `tepui compose -p {stack} down`; \
+             its named volumes don't follow. To run both, give {sharing}"
+        );
+        return refuse(writer, "", &advice);
+    }
+    Ok(())
+}
+
+/// A line for each path that the plan starts to write, and that another stack writes too.
+pub fn describe_shared_paths(facts: &Facts, plan: &Plan) -> BTreeSet<String> {
+    let uses = find_new_uses(facts, plan);
+    let mut writers = find_writers(facts, &uses);
+    writers.retain(|writer| writer.former_directory.is_none() && !writer.new_use.is_copy);
+    let describe = |Writer { stack, path, .. }: &Writer<'_>| {
+        format!(
+            "warning: the running stack {stack} writes {path} too; two databases on one path corrupt its data"
+        )
+    };
+    writers.iter().map(describe).collect()
+}
+
+fn find_new_uses<'a>(facts: &Facts, plan: &'a Plan) -> Vec<NewUse<'a>> {
+    let own_paths: BTreeSet<&str> =
+        in_place::running(facts).flat_map(Definition::written_host_paths).collect();
+    let mut uses = Vec::new();
+    for object in plan.stack.objects.iter().filter(|object| !plan.skipped.contains(&object.id)) {
+        let definition = &object.definition;
+        for path in definition.written_host_paths().filter(|path| !own_paths.contains(path)) {
+            uses.push(NewUse { definition, path: path.to_owned(), is_copy: false });
+        }
+
+        for mount in plan.stack.mounts.iter().flatten().filter(|mount| mount.is_writable) {
+            if let MountPlace::Volume { volume, .. } = &mount.place
+                && !facts.snapshot.volumes.contains(volume)
+                && ids(&facts.name, &mount.service).contains(&object.id)
+            {
+                let path = format!("{}/{}", facts.origin.directory, mount.name.trim_start_matches("./"));
+                uses.push(NewUse { definition, path, is_copy: true });
+            }
+        }
+    }
+    uses
+}
+
+fn find_writers<'a>(facts: &'a Facts, uses: &'a [NewUse<'a>]) -> Vec<Writer<'a>> {
+    let here = Path::new(&facts.origin.directory);
+    let mut writers = Vec::new();
+    for other in facts.snapshot.objects.values().filter(|other| in_place::is_running(&other.definition)) {
+        let Some(stack) = other.owner().filter(|stack| *stack != facts.name) else { continue };
+        let definition = &other.definition;
+        let place = definition.label(IN_PLACE_LABEL).and_then(|place| place.rsplit_once(" on "));
+        let directory = place.map(|(directory, _)| directory);
+
+        for new_use in uses {
+            // A copy is made on this machine, wherever its service runs.
+            let hosts = new_use.definition.pinned_host().zip(definition.pinned_host());
+            if !new_use.is_copy && hosts.is_some_and(|(host, other)| host != other) {
+                continue;
+            }
+
+            let new_path = Path::new(&new_use.path);
+            for path in definition.written_host_paths() {
+                let rest = directory.and_then(|directory| Path::new(path).strip_prefix(directory).ok());
+                if Path::new(path) == new_path {
+                    writers.push(Writer { stack, definition, path, former_directory: None, new_use });
+                } else if rest.is_some_and(|rest| here.join(rest) == new_path) {
+                    writers.push(Writer { stack, definition, path, former_directory: directory, new_use });
+                }
+            }
+        }
+    }
+    writers
+}
+
+/// The writer whose directory was renamed to this one. Its containers still have the files, although their paths are gone.
+fn find_moved<'a>(facts: &Facts, writers: &'a [Writer<'a>]) -> Step<Option<&'a Writer<'a>>> {
+    if writers.is_empty() {
+        return Ok(None);
+    }
+
+    let mut paths = BTreeSet::new();
+    for writer in writers {
+        paths.extend([writer.path, &writer.new_use.path]);
+        paths.extend(writer.former_directory);
+    }
+    let located = facts.located(&paths)?;
+
+    Ok(writers.iter().find(|writer| {
+        let host = writer.definition.pinned_host();
+        let agent = facts.agents.iter().find(|state| Some(state.agent.hostname.as_str()) == host);
+        let Some(found) = agent.and_then(|state| located.get(&state.agent.id)) else { return false };
+        let is_missing = |path: &str| found.get(path) == Some(&HostPath::Missing);
+        is_missing(writer.path)
+            && found.get(&writer.new_use.path).is_some_and(|new| *new != HostPath::Missing)
+            && (writer.is_same_service() || writer.former_directory.is_some_and(is_missing))
+    }))
+}
+
+/// Whether the writer is the same service from the same directory, and has never run side by side with this stack.
+fn is_former_name(facts: &Facts, writer: &Writer<'_>) -> Step<bool> {
+    if !writer.is_same_service() {
+        return Ok(false);
+    }
+
+    let Some(other) = facts.stack_records()?.iter().find(|record| record.name == writer.stack) else {
+        return Ok(false);
+    };
+    let last_change = facts.record.as_ref().and_then(|record| record.history().next());
+    let has_coexisted =
+        last_change.is_some_and(|change| other.history().any(|result| result.time < change.time));
+    Ok(other.origin.directory == facts.origin.directory && !has_coexisted)
+}
+
+/// Refuses to start a removed stack without `-p`, if a newer stack of the directory has taken over its volumes.
+pub fn check_name(facts: &Facts, options: &Options) -> Step<()> {
+    let Facts { name, origin, records, record: Some(record), .. } = facts else { return Ok(()) };
+    if !options.is_name_implied || facts.snapshot.owned_by(name).next().is_some() {
+        return Ok(());
+    }
+
+    // The directories with an imported volume that has the name of one of this stack's.
+    let own_names: BTreeSet<&str> =
+        options.settings.volumes.iter().filter_map(|path| path.rsplit('/').next()).collect();
+    let imports = records.all().filter(|copy| copy.is_restored).filter_map(|copy| copy.path.rsplit_once('/'));
+    let heirs: BTreeSet<&str> = imports
+        .filter(|(_, volume)| own_names.contains(volume))
+        .map(|(directory, _)| directory.trim_start_matches('/'))
+        .filter(|heir| heir != name)
+        .collect();
+    if heirs.is_empty() {
+        return Ok(());
+    }
+
+    let is_successor = |other: &&StackRecord| {
+        heirs.contains(other.name.as_str())
+            && other.origin.directory == origin.directory
+            && facts.snapshot.owned_by(&other.name).next().is_some()
+            && is_newer(other, record)
+    };
+    let Some(StackRecord { name: new, .. }) = facts.stack_records()?.iter().find(is_successor) else {
+        return Ok(());
+    };
+    Err(anyhow!(visible(&format!(
+        "{name} was removed, and this project now runs as {new} on imported volumes; give `-p {new}`, or set `name: {new}` \
+         in the file. To start {name} on its own, older data, give `-p {name}`"
+    )))
+    .into())
+}
+
+/// Whether `other` first appeared after the last `apply` of a removed stack. If not, they have run side by side.
+fn is_newer(other: &StackRecord, removed: &StackRecord) -> bool {
+    let last_applied =
+        removed.history().find(|result| result.message != "deleted").map_or(0.0, |result| result.time);
+    other.history().all(|result| result.time > last_applied)
+}

@@ -1,0 +1,380 @@
+//! Carries out a plan, except for its removals. Each step can be repeated, so a second `apply` resumes after a failure.
+
+pub mod checks;
+pub mod host_network;
+pub mod jobs;
+pub mod kept_images;
+pub mod notes;
+pub mod outdated_secrets;
+pub mod phases;
+pub mod project_files;
+pub mod record;
+pub mod recovery;
+pub mod release;
+pub mod restart;
+pub mod rollback;
+pub mod secrets;
+pub mod settings;
+pub mod stuck;
+pub mod teardown;
+pub mod volumes;
+pub mod watch;
+pub mod widening;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context as _, anyhow, bail};
+use api::definition::Definition;
+use api::labels::{DEPLOYMENT_FAILURES_LABEL, STARTED_LABEL};
+use api::{JobName, PathId};
+use client::text::visible;
+use client::{Chronos, History, Marathon, escape, pod_path, with_commit};
+use compose::stack::{Kind, Object};
+use futures_util::future::join_all;
+use http::Method;
+use serde_json::json;
+
+use self::checks::Checks;
+use self::phases::Phases;
+use self::recovery::Recovery;
+use super::Clients;
+use super::read::feed::Feed;
+use crate::logic::health::broken::Shortfall;
+use crate::logic::health::target::Wait;
+use crate::logic::planner::plan::{self, Action, Plan};
+use crate::logic::planner::snapshot::Key;
+use crate::logic::volumes::succession::Predecessor;
+use crate::progress;
+use crate::rollout::jobs::run_once;
+
+/// Takes the claim of default routes, and creates the networks, volumes and secrets.
+pub async fn create_resources(clients: &Clients, plan: &Plan) -> anyhow::Result<()> {
+    let master = &clients.master;
+    if let Some(claim) = &plan.new_claim {
+        Box::pin(claim.take(master)).await?;
+    }
+
+    for (network, _) in
+        plan.steps().filter(|(object, action)| object.kind == Kind::Network && action.is_change())
+    {
+        master
+            .create_network(&network.definition.to_json())
+            .await
+            .with_context(|| failed_to_send(network))?;
+    }
+
+    for lost in &plan.given_up {
+        volumes::forget(master, lost).await?;
+    }
+    for changes in &plan.files {
+        changes.send(master).await?;
+    }
+
+    for placed in &plan.volumes {
+        for lost in &placed.replaces {
+            volumes::forget(master, lost).await?;
+        }
+        volumes::create(master, &placed.agent_id, &placed.path).await?;
+    }
+
+    if plan.has_changes() {
+        Box::pin(secrets::store(master, &plan.stack, |_| true)).await?;
+    }
+    Ok(())
+}
+
+type Step<'a> = (&'a Object, &'a Action);
+
+/// The apps and pods that are starting, with the version of their change.
+type Started = BTreeMap<String, Option<String>>;
+
+/// The result of a rollout whose changes stand.
+#[derive(Debug, Default)]
+pub struct Outcome {
+    /// Whether anything was started.
+    pub has_started: bool,
+    /// Whether the command has waited until the apps work, and found that their routes and requests do. Those of the
+    /// shortfall don't count.
+    pub is_working: bool,
+    pub shortfall: Shortfall,
+}
+
+/// Deploys the plan phase by phase, and waits for its apps. With `reruns`, services that have finished with success run
+/// again.
+pub async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool) -> anyhow::Result<Outcome> {
+    Box::pin(run_guarding(clients, plan, wait, reruns, BTreeSet::new())).await
+}
+
+/// Like [`run`] with [`Wait::Works`], but it also fails if an app's requests begin to fail.
+pub async fn run_strictly(clients: &Clients, plan: &Plan, reruns: bool) -> anyhow::Result<Outcome> {
+    let guarded = Box::pin(checks::find_guarded(clients, plan)).await?;
+    Box::pin(run_guarding(clients, plan, Wait::Works, reruns, guarded)).await
+}
+
+async fn run_guarding(
+    clients: &Clients,
+    plan: &Plan,
+    wait: Wait,
+    reruns: bool,
+    guarded: BTreeSet<String>,
+) -> anyhow::Result<Outcome> {
+    let may_roll_back = |(object, action): &(&Object, &Action)| {
+        matches!(action, Action::Update(_))
+            && action.replaces()
+            && !action.changes_place()
+            && object.definition.label(DEPLOYMENT_FAILURES_LABEL).is_some()
+    };
+    let revocable: Vec<&String> = selected(plan).filter(may_roll_back).map(|(app, _)| &app.id).collect();
+    // What is pruned afterwards is needed again if its successor fails, or if one of its clients is rolled back.
+    let is_risky = !plan.predecessors.is_empty() || (!revocable.is_empty() && !plan.removal.is_empty());
+    // A scheduled service gets new code only once the apps are known to work with it.
+    let updates_schedule =
+        selected(plan).any(|(job, action)| job.definition.is_scheduled_service() && action.changes_image());
+    let wait = if is_risky || updates_schedule { Wait::Works } else { wait };
+
+    let marathon = &clients.marathon;
+    let name = &plan.stack.name;
+    for schedule in &plan.schedules {
+        Box::pin(schedule.send(&clients.master)).await?;
+    }
+    create_resources(clients, plan).await?;
+
+    let obsolete: Vec<Key> = plan.deleted_first().cloned().collect();
+    Box::pin(teardown::delete_workloads(clients, name, &obsolete)).await?;
+
+    // A scheduled service must not run rejected code: it is reverted before the apps, and updated only after them.
+    let (first, last): (Vec<Step<'_>>, Vec<Step<'_>>) = selected(plan)
+        .filter(|(job, _)| job.definition.is_scheduled_service())
+        .partition(|(job, _)| plan.is_rollback || plan.is_independent(job));
+    Box::pin(send_scheduled(clients, plan, &first)).await?;
+
+    for app in &plan.blockers {
+        Box::pin(teardown::stop(marathon, app))
+            .await
+            .with_context(|| format!("failed to stop {}", app.key))?;
+    }
+    Box::pin(super::rollout::widening::run(marathon, plan)).await;
+
+    let mut phases = Phases::new(clients, plan, wait, reruns);
+    let apps = Box::pin(phases.run()).await?;
+    let Phases { mut recovery, started, .. } = phases;
+
+    let checks = Checks { clients, plan, started: &started, guarded };
+    let is_working = Box::pin(checks.run(&apps, wait)).await?;
+    for app in apps.iter().filter(|app| !app.deployments.is_empty() && revocable.contains(&&app.id)) {
+        progress::note(format_args!(
+            "{}: is still watched, and rolled back if it fails; --wait waits for the result",
+            app.id
+        ));
+    }
+
+    Box::pin(send_scheduled(clients, plan, &recovery.admit(last))).await?;
+
+    let has_rerun_jobs = reruns && selected(plan).any(|(object, _)| object.one_shot);
+    Ok(Outcome {
+        has_started: !started.is_empty() || has_rerun_jobs,
+        is_working,
+        shortfall: recovery.shortfall,
+    })
+}
+
+/// Stops apps, and waits until their volumes and ports are free.
+async fn stop_predecessors(
+    marathon: &Marathon,
+    stack: &str,
+    predecessors: &[&Predecessor],
+) -> anyhow::Result<()> {
+    for Predecessor { stop, .. } in predecessors {
+        Box::pin(teardown::stop(marathon, stop))
+            .await
+            .with_context(|| format!("failed to stop {}", stop.key))?;
+        progress::note(format_args!("{}: stops first, to free its volumes and ports", stop.key.id));
+    }
+    watch::stopped(marathon, stack, predecessors.iter().map(|old| old.stop.key.id.as_str()).collect()).await
+}
+
+/// Deletes the apps and jobs that these steps replace with the other kind.
+async fn delete_former_kinds(clients: &Clients, plan: &Plan, steps: &[Step<'_>]) -> anyhow::Result<()> {
+    let former: Vec<Key> =
+        steps.iter().filter_map(|(object, _)| plan.handovers.get(&object.id)).cloned().collect();
+    Box::pin(teardown::delete_workloads(clients, &plan.stack.name, &former)).await
+}
+
+/// The steps of the objects that the command is about.
+fn selected(plan: &Plan) -> impl Iterator<Item = (&Object, &Action)> {
+    plan.steps().filter(|(object, _)| !plan.skipped.contains(&object.id))
+}
+
+fn failed_to_send(object: &Object) -> String {
+    format!("{}: failed to apply {}", object.location, Key::of(object))
+}
+
+/// Sends the changed apps and pods among `steps`, and gives failed ones another try.
+async fn deploy(
+    feed: &mut Feed<'_>,
+    plan: &Plan,
+    steps: &[Step<'_>],
+    reruns: bool,
+) -> anyhow::Result<Started> {
+    let marathon = feed.marathon;
+    let changed =
+        |kind| steps.iter().filter(move |(object, action)| object.kind == kind && action.is_change());
+    // A widening that has failed leaves its deployment behind.
+    let force = plan.is_resumed || !plan.separation.widenings.is_empty();
+    let mut started = BTreeMap::new();
+
+    let unchanged_ids: BTreeSet<&String> =
+        steps.iter().filter(|(_, action)| !action.is_change()).map(|(object, _)| &object.id).collect();
+    let live = if unchanged_ids.is_empty() { &[] } else { feed.peek().await? };
+    let mut has_relaunched = false;
+    for app in live.iter().filter(|app| unchanged_ids.contains(&app.id)) {
+        let progress = &app.progress;
+        let is_rerun = (reruns || progress.is_server) && progress.finished > 0;
+        let is_restarted = progress.failed > 0 || is_rerun;
+        // The files match the cluster again, and the request clears the warning about the rollback.
+        let is_reverted = progress.rolled_back.is_some() && progress.finished == 0;
+
+        if is_restarted || is_reverted || progress.state == "delayed" {
+            relaunch(marathon, &app.id).await?;
+            has_relaunched = true;
+        }
+        if is_restarted || !app.deployments.is_empty() {
+            started.insert(app.id.clone(), None);
+        }
+    }
+    if has_relaunched {
+        feed.reset();
+    }
+
+    // Pods go first, since apps can depend on them.
+    for (pod, _) in changed(Kind::Pod) {
+        let path =
+            with_commit(&format!("{}?force={force}", pod_path(&PathId::new(&pod.id))), &plan.origin.commit);
+        let accepted = marathon.send(Method::PUT, &path, Some(&pod.definition.to_json())).await;
+        started.insert(pod.id.clone(), Some(accepted.with_context(|| failed_to_send(pod))?.version));
+    }
+
+    let apps: Vec<&Definition> = changed(Kind::App).map(|(app, _)| &app.definition).collect();
+    if !apps.is_empty() {
+        // Never `PUT /v2/groups`, which deletes omitted apps with their persistent volumes.
+        let start_periods = changed(Kind::App).filter_map(|(app, _)| {
+            let seconds = plan.stack.start_periods.get(&app.id)?;
+            Some(format!("&startPeriod={}:{seconds}", escape(&app.id)))
+        });
+        let start_periods: String = start_periods.collect();
+        let path = format!("/v2/apps?partialUpdate=false&force={force}&awaitPorts=true{start_periods}");
+        let path = with_commit(&path, &plan.origin.commit);
+
+        // The dry run has reported the warnings.
+        let quiet = Marathon(marathon.0.without_warnings());
+        let accepted = quiet.send(Method::PUT, &path, Some(&json!(apps))).await?;
+        started.extend(changed(Kind::App).map(|(app, _)| (app.id.clone(), Some(accepted.version.clone()))));
+    }
+
+    Ok(started)
+}
+
+/// Resets an app's launch delay, which makes Marathon launch it again.
+async fn relaunch(marathon: &Marathon, id: &str) -> anyhow::Result<()> {
+    let response = marathon.0.send(Method::DELETE, &format!("/v2/queue{}/delay", escape(id)), None).await?;
+    match response.status.as_u16() {
+        // With 404 it has been launched meanwhile.
+        204 | 404 => Ok(()),
+        status => bail!("failed to start {id} again: HTTP {status}"),
+    }
+}
+
+/// The apps with a dependency that restarts and whose health they don't await. Marathon starts them as soon as that
+/// runs, and as under Compose they may exit until it accepts connections.
+fn early_starters(plan: &Plan) -> Vec<PathId> {
+    let changed = plan.steps().filter(|(_, action)| action.is_change());
+    let changed: BTreeMap<&str, &Definition> =
+        changed.map(|(object, _)| (object.id.as_str(), &object.definition)).collect();
+    let is_early = |app: &&Object| {
+        let started = app.definition.label(STARTED_LABEL).unwrap_or_default();
+        let dependencies = app.definition.app().into_iter().flat_map(|app| app.dependencies.items());
+        dependencies.map(String::as_str).any(|id| {
+            changed.get(id).is_some_and(|dependency| {
+                dependency.app().is_none_or(|app| app.health_checks.items().is_empty())
+                    || started.split(',').any(|started_id| started_id == id)
+            })
+        })
+    };
+    plan.stack.objects.iter().filter(is_early).map(|app| PathId::new(&app.id)).collect()
+}
+
+/// Sends the changed scheduled services. A run in progress finishes with its old definition.
+async fn send_scheduled(clients: &Clients, plan: &Plan, steps: &[Step<'_>]) -> anyhow::Result<()> {
+    Box::pin(delete_former_kinds(clients, plan, steps)).await?;
+
+    let chronos = &clients.chronos;
+    for (job, action) in steps {
+        if action.is_change() {
+            let body = job.definition.to_json();
+            chronos.send(Method::POST, "/iso8601", Some(&body)).await.with_context(|| failed_to_send(job))?;
+        }
+    }
+    Ok(())
+}
+
+/// Sends the changed jobs of a phase, and runs its one-shot jobs in parallel.
+async fn run_jobs(
+    clients: &Clients,
+    plan: &Plan,
+    phase: usize,
+    reruns: bool,
+    recovery: &mut Recovery<'_>,
+) -> anyhow::Result<()> {
+    let chronos = &clients.chronos;
+    let mut due = Vec::new();
+    for (job, action) in
+        plan.job_order.iter().map(|index| (&plan.stack.objects[*index], &plan.actions[*index]))
+    {
+        let is_left_alone = (matches!(action, Action::Keep) && !reruns) || recovery.is_withheld(&job.id);
+        if !job.ends_phase(phase) || plan.skipped.contains(&job.id) || is_left_alone {
+            continue;
+        }
+
+        if job.one_shot && matches!(action, Action::Update(_)) {
+            wait_until_idle(chronos, &JobName::new(&job.id).map_err(|why| anyhow!(why))?).await?;
+            // A run of the old definition may wait for an agent, and must not count for the new one.
+            chronos.send(Method::DELETE, &format!("/task/kill/{}", escape(&job.id)), None).await?;
+        }
+        if action.is_change() {
+            let body = plan::job_body(job);
+            chronos.send(Method::POST, "/iso8601", Some(&body)).await.with_context(|| failed_to_send(job))?;
+        }
+        if job.one_shot {
+            // The run of an unchanged job may join one that is active already.
+            due.push((JobName::new(&job.id).map_err(|why| anyhow!(why))?, !action.is_change()));
+        }
+    }
+
+    let runs = due.iter().map(|(job, is_unchanged)| Box::pin(run_once(chronos, job, *is_unchanged)));
+    let mut succeeded = Vec::new();
+    let mut failures = BTreeMap::new();
+    for ((job, _), result) in due.iter().zip(join_all(runs).await) {
+        match result {
+            Ok(_) => succeeded.push(job.to_string()),
+            Err(error) => drop(failures.insert(job.to_string(), format!("{error:#}"))),
+        }
+    }
+    recovery.record(&succeeded, failures)
+}
+
+/// Waits for the run of an interrupted `apply`. Killing it could leave a migration half done.
+async fn wait_until_idle(chronos: &Chronos, job: &JobName) -> anyhow::Result<()> {
+    let mut is_noted = false;
+    let is_idle = |history: &History| {
+        let running = history.runs.iter().find(|run| run.outcome == "running");
+        let Some(task) = running.and_then(|run| run.task.as_ref()) else { return Some(()) };
+        if !std::mem::replace(&mut is_noted, true) {
+            progress::note(format_args!(
+                "{job}: waiting for its earlier run to finish; `tepui stop {}` stops it",
+                visible(&task.id)
+            ));
+        }
+        None
+    };
+    Ok(Box::pin(chronos.follow(job, is_idle)).await?)
+}
