@@ -17,7 +17,7 @@ use super::old::OldCluster;
 use super::plan::{Consent, Entry, Planner};
 use super::room::Places;
 use super::selection::Inventory;
-use super::standing::Standing;
+use super::standing::MigrationStage;
 use super::{ClusterFlags, PlanFlags, Side, ids_argument};
 
 model::flags! {
@@ -116,15 +116,17 @@ impl PlannedMove<'_> {
 /// The table row of a workload. A conflict, or a move that has begun, takes precedence over the check's result.
 fn row(entry: &Entry, consent: Consent) -> Row {
     let (result, reasons) = match (entry.standing(), entry.conflict(Side::New, consent)) {
-        (Standing::OnBoth, Some(why)) => ("blocked", vec![format!("it runs on both clusters, and {why}")]),
+        (MigrationStage::OnBoth, Some(why)) => {
+            ("blocked", vec![format!("it runs on both clusters, and {why}")])
+        }
         (_, Some(why)) => ("blocked", vec![format!("it {why}")]),
-        (Standing::Moved, _) if entry.changed_fields.is_empty() => ("moved", Vec::new()),
-        (Standing::Moved, _) => (
+        (MigrationStage::Moved, _) if entry.changed_fields.is_empty() => ("moved", Vec::new()),
+        (MigrationStage::Moved, _) => (
             "moved",
             vec![format!("the old cluster has another definition ({})", entry.changed_fields.join(", "))],
         ),
-        (Standing::OnBoth, _) => ("moving", vec!["it runs on both clusters".to_owned()]),
-        (Standing::OnNeither, _) => ("moving", vec!["it runs on neither cluster".to_owned()]),
+        (MigrationStage::OnBoth, _) => ("moving", vec!["it runs on both clusters".to_owned()]),
+        (MigrationStage::OnNeither, _) => ("moving", vec!["it runs on neither cluster".to_owned()]),
         _ => (entry.verdict.result(), entry.verdict.reasons()),
     };
     Row::new(entry.old.id(), result, &reasons)

@@ -6,7 +6,7 @@ use super::apps::Record;
 use super::jobs::is_marked;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Standing {
+pub(super) enum MigrationStage {
     NotOnTepui,
     /// tepui has a stopped definition, and only the old cluster runs it.
     Prepared,
@@ -21,20 +21,20 @@ pub(super) fn runs(definition: &Definition) -> bool {
     definition.job().map_or(definition.count().number() != Some(0), |job| job.disabled.get() != Some(&true))
 }
 
-impl Standing {
-    pub fn of(old: &Definition, new: Option<&Definition>) -> Standing {
-        let Some(new) = new else { return Standing::NotOnTepui };
+impl MigrationStage {
+    pub fn of(old: &Definition, new: Option<&Definition>) -> MigrationStage {
+        let Some(new) = new else { return MigrationStage::NotOnTepui };
         let is_unfinished =
             |record: Record| !record.is_started && (record.instances > 0 || !record.is_attached());
         match (runs(old), runs(new)) {
-            (true, true) => Standing::OnBoth,
-            (true, false) => Standing::Prepared,
+            (true, true) => MigrationStage::OnBoth,
+            (true, false) => MigrationStage::Prepared,
             (false, false)
                 if new.job().is_some_and(is_marked) || Record::of(new).is_some_and(is_unfinished) =>
             {
-                Standing::OnNeither
+                MigrationStage::OnNeither
             }
-            (false, _) => Standing::Moved,
+            (false, _) => MigrationStage::Moved,
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, bail, ensure};
 use command_line::print::{self, visible};
 use model::volumes::lines::{self, TwoHistories};
-use model::volumes::transfers::{Backup, Standing, Step, VolumeRef};
+use model::volumes::transfers::{Backup, BackupCompleteness, Step, VolumeRef};
 
 use super::Volume;
 use super::backups::age;
@@ -133,20 +133,20 @@ impl BackupList {
         Ok(last.clone())
     }
 
-    fn last_with(&self, standing: Standing) -> Option<&Backup> {
+    fn last_with(&self, standing: BackupCompleteness) -> Option<&Backup> {
         self.others.iter().rfind(|backup| backup.standing == standing)
     }
 
     /// Why no backup is the latest.
     fn explain_absence(&self) -> anyhow::Error {
         let volume = &self.volume;
-        if let Some(partial) = self.last_with(Standing::Partial) {
+        if let Some(partial) = self.last_with(BackupCompleteness::Partial) {
             anyhow::anyhow!(
                 "no backup of {volume} has reached the target with all other volumes of its users; to restore it anyway, \
                  give {}",
                 describe(partial)
             )
-        } else if self.last_with(Standing::OtherLine).is_some() {
+        } else if self.last_with(BackupCompleteness::OtherLine).is_some() {
             anyhow::anyhow!(
                 "only other clusters have backed up {volume}; give an ID from `tepui volume backups {volume} --all` as \
                  --backup, or continue one of them with `tepui volume target set --line=ID`"
@@ -161,17 +161,17 @@ impl BackupList {
         let volume = &self.volume;
         let mut remarks = Vec::new();
         match chosen.standing {
-            Standing::Partial => remarks.push(format!(
+            BackupCompleteness::Partial => remarks.push(format!(
                 "warning: {volume}: some volumes that were frozen with this backup have not reached the target"
             )),
-            Standing::OtherLine => remarks.push(format!("warning: {volume}: another cluster has made this backup")),
-            Standing::Complete => {}
+            BackupCompleteness::OtherLine => remarks.push(format!("warning: {volume}: another cluster has made this backup")),
+            BackupCompleteness::Complete => {}
         }
 
         for (standing, why) in [
-            (Standing::Partial, "its set is partial: the upload of another volume did not finish"),
+            (BackupCompleteness::Partial, "its set is partial: the upload of another volume did not finish"),
             (
-                Standing::OtherLine,
+                BackupCompleteness::OtherLine,
                 "it is of another line; see `tepui volume backups --all` and `volume target set --line`",
             ),
         ] {
@@ -205,7 +205,9 @@ mod tests {
 
     #[test]
     fn only_an_id_reaches_a_partial_set_or_another_line() {
-        for (standing, hint) in [(Standing::Partial, "--backup=bb"), (Standing::OtherLine, "--line")] {
+        for (standing, hint) in
+            [(BackupCompleteness::Partial, "--backup=bb"), (BackupCompleteness::OtherLine, "--line")]
+        {
             let others = vec![Backup { standing, ..backup("bb", 2) }];
             let mut list = BackupList { others, ..BackupList::default() };
             assert!(list.choose("latest", None, &[]).unwrap_err().to_string().contains(hint));

@@ -11,7 +11,7 @@ use command_line::print::{self, TextTable};
 use model::overview::VolumeState;
 use model::volumes::backups::{BackupStatus, DuePurge};
 use model::volumes::lines::UNTAGGED;
-use model::volumes::transfers::{Backup, Progress, Standing, Step, VolumeRef};
+use model::volumes::transfers::{Backup, BackupCompleteness, Progress, Step, VolumeRef};
 use serde_json::{Value, json};
 
 use super::backup_list::BackupList;
@@ -139,7 +139,7 @@ fn describe_origin(list: &BackupList, backup: &Backup, volumes: &[Volume]) -> St
         None if name.path().is_some() => format!("earlier ({})", backup.copy),
         None => GONE.to_owned(),
     };
-    if backup.standing == Standing::Partial { format!("{copy}, partial set") } else { copy }
+    if backup.standing == BackupCompleteness::Partial { format!("{copy}, partial set") } else { copy }
 }
 
 fn line_of(backup: &Backup) -> &str {

@@ -45,14 +45,14 @@ api::responses! {
         /// The same from a master of 4c2d514bd, where it is in addition to `used_resources`.
         held_resources: ResourceSummary,
         /// Its parts, for the apps that the user may view.
-        holds: Vec<Hold>,
+        holds: Vec<ReplicaHold>,
         unreserved_resources: ResourceSummary,
         reserved_resources: BTreeMap<String, ResourceSummary>,
         /// Only in `/slaves`.
         reserved_resources_full: BTreeMap<String, Vec<ListedResource>>,
         used_resources_full: Vec<ListedResource>,
     }
-    struct Hold { app: String, resources: ResourceSummary }
+    struct ReplicaHold { app: String, resources: ResourceSummary }
     struct ListedResource { name: String, role: String, scalar: ListedScalar, reservation: ListedReservation }
     struct ListedScalar { value: f64 }
     struct ListedReservation { labels: Option<Value> }

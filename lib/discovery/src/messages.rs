@@ -7,7 +7,7 @@ use http::Uri;
 use model::endpoints::{ENDPOINT_LABEL, Endpoint, host_address};
 use model::resources::Ranges;
 use model::{AgentId, FrameworkId, TaskState};
-use routing::claims::Standing;
+use routing::claims::ClaimVerdict;
 use security::access::PATH_LABEL;
 use wire::v1;
 use wire::v1::master::response::{GetAgents, GetMaster, GetState, get_agents};
@@ -107,7 +107,7 @@ fn framework(info: &v1::FrameworkInfo) -> Option<(FrameworkId, Framework)> {
     });
     let host = info.hostname.as_deref().filter(|name| !name.is_empty()).unwrap_or(host).to_owned();
     let webui_url = info.webui_url.clone();
-    let standing = Standing::read(&labels(info.labels.as_ref()));
+    let standing = ClaimVerdict::read(&labels(info.labels.as_ref()));
     Some((info.id.as_ref()?.into(), Framework { name: info.name.clone(), host, port, webui_url, standing }))
 }
 

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use model::endpoints::{ENDPOINT_LABEL, Endpoint};
 use model::{Resource, Resources};
-use routing::claims::Standing;
+use routing::claims::ClaimVerdict;
 use wire::v1;
 use wire::v1::master::response::{get_agents, get_executors, get_frameworks};
 
@@ -161,10 +161,10 @@ pub fn executor(key: &ExecutorKey, executor: &Executor) -> get_executors::Execut
 }
 
 /// The labels of a task, followed by its endpoint. Readers take the last label of a name, so a task can't forge it.
-pub fn labels_with_endpoint(task: &Task, endpoint: Endpoint, standing: Option<&Standing>) -> v1::Labels {
+pub fn labels_with_endpoint(task: &Task, endpoint: Endpoint, standing: Option<&ClaimVerdict>) -> v1::Labels {
     let mut labels = task.info.labels.clone().unwrap_or_default();
     labels.labels.push(v1::Label { key: ENDPOINT_LABEL.to_owned(), value: Some(endpoint.to_label()) });
-    labels.labels.extend(standing.map(Standing::to_label));
+    labels.labels.extend(standing.map(ClaimVerdict::to_label));
     labels
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use model::endpoints::Endpoint;
 use model::{AgentId, FrameworkId, TaskId, TaskState};
-use routing::claims::Standing;
+use routing::claims::ClaimVerdict;
 use security::Caller;
 use wire::v1;
 use wire::v1::task_status::Reason;
@@ -47,7 +47,7 @@ pub enum OperatorEvent {
     /// A registered agent's description changed, such as its address.
     AgentChanged(Arc<Agent>),
     /// A task is new, or its row, endpoint or claims may have changed.
-    EndpointChanged(Arc<Task>, Endpoint, Option<Standing>),
+    EndpointChanged(Arc<Task>, Endpoint, Option<ClaimVerdict>),
     /// A task is no longer in the tables.
     EndpointRemoved(FrameworkId, TaskId),
 }

@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ::marathon::logic::{Effect, Event, InstanceId, RecordChange, Settings, Standing, State, StoredState};
+use ::marathon::logic::{
+    Effect, Event, InstanceId, RecordChange, ReservationState, Settings, State, StoredState,
+};
 use master::logic::SchedulerEvent;
 use model::{FrameworkId, Instant};
 
@@ -76,8 +78,8 @@ impl Simulation {
         }
         if self.mutation == Some(Mutation::SurplusIsScaledAway) {
             for reservation in stored.reservations.values_mut() {
-                if matches!(reservation.standing, Standing::Contested | Standing::Diverged) {
-                    reservation.standing = Standing::Active;
+                if matches!(reservation.standing, ReservationState::Contested | ReservationState::Diverged) {
+                    reservation.standing = ReservationState::Active;
                 }
             }
         }

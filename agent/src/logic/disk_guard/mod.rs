@@ -80,13 +80,13 @@ pub(crate) struct Level {
 
 impl Level {
     /// Twice the minimum, or less if the file system could hardly have that much free.
-    fn mark(self) -> u64 {
+    fn recovery_threshold(self) -> u64 {
         self.minimum.saturating_add(self.minimum.min(self.size.saturating_sub(self.minimum) / 2))
     }
 
     /// The free amount below which directories are walked.
-    fn watch_line(self) -> u64 {
-        (self.size / 5).max(self.mark())
+    fn scan_threshold(self) -> u64 {
+        (self.size / 5).max(self.recovery_threshold())
     }
 
     fn used(self) -> u64 {
@@ -99,17 +99,17 @@ impl Level {
     }
 
     fn is_watched(self) -> bool {
-        self.free < self.watch_line()
+        self.free < self.scan_threshold()
     }
 
-    /// Whether growth may soon be reported or judged. Many disks stay for years between this and the watch line.
+    /// Whether growth may soon be reported or judged. Many disks stay for years between this and the scan threshold.
     fn is_tight(self) -> bool {
-        self.is_watched() && (self.is_nearly_full || self.free / 2 < self.mark())
+        self.is_watched() && (self.is_nearly_full || self.free / 2 < self.recovery_threshold())
     }
 
     /// The amount that the fastest writer may take between two polls.
     pub(crate) fn slack(self) -> u64 {
-        self.free.saturating_sub(self.watch_line()).max(self.free.max(self.minimum) / 2)
+        self.free.saturating_sub(self.scan_threshold()).max(self.free.max(self.minimum) / 2)
     }
 }
 
@@ -168,7 +168,7 @@ struct Sweep {
     least_used: u64,
 }
 
-/// The accounts of one file system's bytes, or of its inodes. It is empty above the watch line.
+/// The accounts of one file system's bytes, or of its inodes. It is empty above the scan threshold.
 #[derive(Default)]
 pub(crate) struct Ledger {
     level: Level,
@@ -214,7 +214,7 @@ impl Ledger {
 
         let previous = std::mem::replace(&mut self.level, level);
         self.watched_since.get_or_insert(now);
-        if level.free < level.mark() {
+        if level.free < level.recovery_threshold() {
             self.marked_since.get_or_insert(now);
         } else if self.marked_since.take().is_some() {
             self.stops.clear();
@@ -226,8 +226,9 @@ impl Ledger {
             sweep.least_used = sweep.least_used.min(used);
             let lost = used - sweep.least_used;
             let has_shrunk = lost > ((level.free + lost) / 8).max(level.minimum / 64);
-            let has_crossed =
-                [level.mark(), level.minimum].iter().any(|line| level.free < *line && previous.free >= *line);
+            let has_crossed = [level.recovery_threshold(), level.minimum]
+                .iter()
+                .any(|line| level.free < *line && previous.free >= *line);
             let is_outdated =
                 level.is_tight() && now.since(sweep.at) >= WALK_INTERVAL.max(cost * PAUSE_FACTOR);
             if !(has_shrunk || has_crossed || is_outdated) {
@@ -313,7 +314,8 @@ impl Ledger {
                 && let Some(gain) = locate_gain(growth, &owned)
             {
                 let grace_limit = self.level.used() + self.level.allowance() / 4;
-                let stop = Stop { gain, needed: self.level.mark(), settled: growth, grace_limit };
+                let stop =
+                    Stop { gain, needed: self.level.recovery_threshold(), settled: growth, grace_limit };
                 self.stops.insert(writer.clone(), stop.clone());
                 stops.push((writer.clone(), stop));
             }

@@ -9,7 +9,7 @@ use locking::lock;
 use model::limits::Usage;
 use model::volumes::backups::{BackupStatus, DEFAULT_MAX_PAUSE, History, MAX_TEAM_BACKUPS, ROOT_REPOSITORY};
 use model::volumes::lines::{Listing, SetPart, Snapshot, VOLUME_HOST};
-use model::volumes::transfers::{Member, Order, SCHEDULED_JOB, Standing, VolumeRef};
+use model::volumes::transfers::{BackupCompleteness, Member, Order, SCHEDULED_JOB, VolumeRef};
 use serving::problems::{self, Subject};
 
 use super::job::Job;
@@ -173,7 +173,7 @@ impl Transfers {
         let backups = listing.backups_of(volume);
         let count = backups
             .iter()
-            .filter(|backup| backup.standing != Standing::OtherLine && !backup.is_scheduled())
+            .filter(|backup| backup.standing != BackupCompleteness::OtherLine && !backup.is_scheduled())
             .count();
         let limit = MAX_TEAM_BACKUPS as usize;
         let remedy = format!("delete some with `tepui volume purge {volume} --backup=ID`");

@@ -7,7 +7,7 @@ use model::volumes::backups::ROOT_REPOSITORY;
 use model::volumes::lines::{
     IMAGE_REPOSITORY, LineSummary, Listing, STATE_REPOSITORY, Snapshot, VOLUME_HOST,
 };
-use model::volumes::transfers::{Order, Standing, VolumeRef};
+use model::volumes::transfers::{BackupCompleteness, Order, VolumeRef};
 
 use super::backups::SHORT_PATIENCE;
 use super::job::Job;
@@ -81,8 +81,10 @@ impl Transfers {
         let volume = &order.transfer.volume;
         let restic = self.restic(order, job, volume, SHORT_PATIENCE)?;
         let listing = restic.listing(order)?;
-        let (complete, others) =
-            listing.backups_of(volume).into_iter().partition(|backup| backup.standing == Standing::Complete);
+        let (complete, others) = listing
+            .backups_of(volume)
+            .into_iter()
+            .partition(|backup| backup.standing == BackupCompleteness::Complete);
         job.progress.send_modify(|progress| {
             progress.backups = complete;
             progress.other_backups = others;

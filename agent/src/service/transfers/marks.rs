@@ -5,7 +5,7 @@ use std::time::Duration;
 use locking::lock;
 use model::volumes::lines::Listing;
 use model::volumes::marks::Marking;
-use model::volumes::transfers::{Member, Order, Standing, VolumeRef};
+use model::volumes::transfers::{BackupCompleteness, Member, Order, VolumeRef};
 
 use super::job::Job;
 use super::{Result, Transfers, refused};
@@ -60,7 +60,9 @@ impl Transfers {
         let line = order.line()?;
         let mark = self.find_mark(&member.volume).ok()?.read_synced()?;
         let last = listing.backups_of(&member.volume).into_iter().rfind(|backup| {
-            backup.line == line.id && backup.copy == member.copy && backup.standing == Standing::Complete
+            backup.line == line.id
+                && backup.copy == member.copy
+                && backup.standing == BackupCompleteness::Complete
         })?;
         (last.time_ms > mark).then_some(last.time_ms)
     }

@@ -48,7 +48,7 @@ impl TrashEntry {
     }
 
     /// Whether this is the same entry as `earlier`, and hasn't been assigned since.
-    fn is_as(&self, earlier: &TrashEntry) -> bool {
+    fn is_same_assignment(&self, earlier: &TrashEntry) -> bool {
         self.id == earlier.id && self.assigned_at.total_cmp(&earlier.assigned_at).is_eq()
     }
 }
@@ -89,7 +89,7 @@ impl Trash {
             };
 
             // Decided under the lock, since an operator may assign the entry at any moment.
-            if let Err(error) = self.purge_matching(|current| current.is_as(&entry), why) {
+            if let Err(error) = self.purge_matching(|current| current.is_same_assignment(&entry), why) {
                 tracing::warn!("{}; the agent tries again later", error.chain());
             }
         }
@@ -98,7 +98,8 @@ impl Trash {
     /// Writes the current ages to an entry's record, unless it was removed or assigned since it was read.
     fn store_ages(&self, now: Moment, entry: &TrashEntry, ages: Ages) {
         let _guard = lock(&LOCK);
-        let Some(mut current) = read_record(&self.record_file(entry)).filter(|current| current.is_as(entry))
+        let Some(mut current) =
+            read_record(&self.record_file(entry)).filter(|current| current.is_same_assignment(entry))
         else {
             return;
         };

@@ -8,7 +8,7 @@ use super::super::apps::{Record, must_stop_first};
 use super::super::exported::has_persistent_volumes;
 use super::super::inspect::Verdict;
 use super::super::mounts::Mounts;
-use super::super::standing::{Standing, runs};
+use super::super::standing::{MigrationStage, runs};
 
 /// What the user has agreed to.
 #[derive(Clone, Copy, Default)]
@@ -54,8 +54,8 @@ impl Entry {
         if to == Side::New { Entry::new(source, Some(target)) } else { Entry::new(target, Some(source)) }
     }
 
-    pub fn standing(&self) -> Standing {
-        Standing::of(&self.old, self.new.as_ref())
+    pub fn standing(&self) -> MigrationStage {
+        MigrationStage::of(&self.old, self.new.as_ref())
     }
 
     pub fn record(&self) -> Option<Record> {
@@ -65,8 +65,8 @@ impl Entry {
     /// Whether its move to this side has yet to begin.
     pub fn is_pending(&self, to: Side) -> bool {
         match to {
-            Side::New => matches!(self.standing(), Standing::NotOnTepui | Standing::Prepared),
-            Side::Old => self.standing() == Standing::Moved,
+            Side::New => matches!(self.standing(), MigrationStage::NotOnTepui | MigrationStage::Prepared),
+            Side::Old => self.standing() == MigrationStage::Moved,
         }
     }
 

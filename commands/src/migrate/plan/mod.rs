@@ -23,7 +23,7 @@ use super::inspect::{Inspector, Schedulers, Subject, set_count};
 use super::mounts::Mounts;
 use super::old::Source;
 use super::selection::{Inventory, Selection};
-use super::standing::{Standing, runs};
+use super::standing::{MigrationStage, runs};
 use super::{Side, docker_labels, placement};
 pub(super) use entry::{Consent, Entry};
 
@@ -47,7 +47,7 @@ impl<'a> Planner<'a> {
         let mut existing = self.clusters.fetch_existing(selection).await?;
         for (id, workload) in workloads {
             if let Some(new) = existing.get(id.as_str())
-                && Standing::of(&workload.definition, Some(new)) == Standing::OnNeither
+                && MigrationStage::of(&workload.definition, Some(new)) == MigrationStage::OnNeither
             {
                 self.waiting.push(new.clone());
             }

@@ -95,12 +95,12 @@ pub use restarts::{EndedInstance, Restarts, STABLE_AFTER};
 pub use restore::{Adoption, Creation, DiskRoots};
 pub use roles::{QuotaLimit, Quotas, RESIDENT_ROLE};
 pub use spec::{Count, SharedSpec, Spec};
-pub use standing::Standing;
+pub use standing::ReservationState;
 pub use state::{
     App, AppState, ConfigId, Deployment, Failure, Goal, Group, Instance, InstanceState, LastOffer, PastGoal,
     Phase, Rollout, RolloutLimit, Settings, State, View,
 };
-pub use survivors::Hold;
+pub use survivors::RestorePause;
 pub use unfit::Unfit;
 
 use state::Timer;

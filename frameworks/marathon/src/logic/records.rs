@@ -11,7 +11,7 @@
 //! | `volume-hosts/prod_db_pg` | the [`VolumeHosts`] of an app, also of a deleted one |
 //! | `restore` | the [`RestorePoint`], which only `tepui restore` writes |
 //! | `survivor/prod_db_pg.<uuid>` | the agent of a task that is newer than the restored backup |
-//! | `hold/prod_db_pg` | the [`Hold`] of a restored app |
+//! | `hold/prod_db_pg` | the [`RestorePause`] of a restored app |
 //!
 //! Contents are JSON. Keys that are not known yet are ignored, and missing ones have their defaults.
 
@@ -29,7 +29,7 @@ use super::named_volumes::VolumeHosts;
 use super::reservations::{Reservation, ReservationId};
 use super::spec::SharedSpec;
 use super::state::{App, ConfigId, Goal, Group, Instance};
-use super::survivors::Hold;
+use super::survivors::RestorePause;
 
 /// A change of one record; `None` removes it.
 #[derive(Clone, PartialEq, Debug)]
@@ -42,7 +42,7 @@ pub enum RecordChange {
     Instance(InstanceId, Option<Box<Instance>>),
     Reservation(ReservationId, Option<Box<Reservation>>),
     Survivor(TaskId, Option<AgentId>),
-    Hold(PathId, Option<Hold>),
+    Hold(PathId, Option<RestorePause>),
     VolumeHosts(PathId, VolumeHosts),
 }
 
@@ -90,7 +90,7 @@ pub struct StoredState {
     pub reservations: BTreeMap<ReservationId, Reservation>,
     pub restore_point: Option<RestorePoint>,
     pub survivors: BTreeMap<TaskId, AgentId>,
-    pub holds: BTreeMap<PathId, Hold>,
+    pub holds: BTreeMap<PathId, RestorePause>,
     pub volume_hosts: BTreeMap<PathId, VolumeHosts>,
 }
 

@@ -3,10 +3,10 @@
 use api::Version;
 use serde::{Deserialize, Serialize};
 
-/// What a reservation is to its app. It changes only through [`Standing::after`].
+/// What a reservation is to its app. It changes only through [`ReservationState::after`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(from = "StoredFlags", into = "StoredFlags")]
-pub enum Standing {
+pub enum ReservationState {
     /// It has one of the app's places: an instance runs on it, or is about to.
     Active,
     /// It was active in a restored backup, but a newer one may have taken its place; see `contests`.
@@ -43,10 +43,10 @@ pub(super) enum Transition {
     Release(Version),
 }
 
-impl Standing {
+impl ReservationState {
     /// The standing after a transition. One that doesn't apply changes nothing.
-    pub(super) fn after(self, transition: Transition) -> Standing {
-        use Standing::{
+    pub(super) fn after(self, transition: Transition) -> ReservationState {
+        use ReservationState::{
             Active, Contested, Diverged, Kept, KeptAndLost, Lost, Released, Replaced, ReplacedAndLost,
         };
         use Transition::{Confirm, Contest, Displace, Find, Lose, Release, Replace, Resume, ScaleAway};
@@ -69,20 +69,26 @@ impl Standing {
 
     /// Whether it counts towards the app's number of instances.
     pub fn has_place(self) -> bool {
-        matches!(self, Standing::Active | Standing::Contested)
+        matches!(self, ReservationState::Active | ReservationState::Contested)
     }
 
     /// Whether scaling up can resume it.
     pub fn is_kept(self) -> bool {
-        matches!(self, Standing::Kept(_))
+        matches!(self, ReservationState::Kept(_))
     }
 
     pub fn is_lost(self) -> bool {
-        matches!(self, Standing::Lost | Standing::KeptAndLost(_) | Standing::ReplacedAndLost)
+        matches!(
+            self,
+            ReservationState::Lost | ReservationState::KeptAndLost(_) | ReservationState::ReplacedAndLost
+        )
     }
 
     pub fn is_replaced(self) -> bool {
-        matches!(self, Standing::Replaced | Standing::ReplacedAndLost | Standing::Diverged)
+        matches!(
+            self,
+            ReservationState::Replaced | ReservationState::ReplacedAndLost | ReservationState::Diverged
+        )
     }
 
     pub fn is_released(self) -> bool {
@@ -90,12 +96,16 @@ impl Standing {
     }
 
     pub(super) fn release_time(self) -> Option<Version> {
-        if let Standing::Released(time) = self { Some(time) } else { None }
+        if let ReservationState::Released(time) = self { Some(time) } else { None }
     }
 
     /// The version of the goal that scaled it away.
     pub(super) fn scaled_away_by(self) -> Option<Version> {
-        if let Standing::Kept(goal) | Standing::KeptAndLost(goal) = self { goal } else { None }
+        if let ReservationState::Kept(goal) | ReservationState::KeptAndLost(goal) = self {
+            goal
+        } else {
+            None
+        }
     }
 }
 
@@ -120,33 +130,35 @@ struct StoredFlags {
     contested: bool,
 }
 
-impl From<StoredFlags> for Standing {
-    fn from(flags: StoredFlags) -> Standing {
+impl From<StoredFlags> for ReservationState {
+    fn from(flags: StoredFlags) -> ReservationState {
         match flags {
-            StoredFlags { released: Some(time), .. } => Standing::Released(time),
-            StoredFlags { replaced: true, lost: true, .. } => Standing::ReplacedAndLost,
-            StoredFlags { replaced: true, returned: true, .. } => Standing::Diverged,
-            StoredFlags { replaced: true, .. } => Standing::Replaced,
-            StoredFlags { suspended: true, lost: true, .. } => Standing::KeptAndLost(flags.suspended_by),
-            StoredFlags { suspended: true, .. } => Standing::Kept(flags.suspended_by),
-            StoredFlags { lost: true, .. } => Standing::Lost,
-            StoredFlags { contested: true, .. } => Standing::Contested,
-            _ => Standing::Active,
+            StoredFlags { released: Some(time), .. } => ReservationState::Released(time),
+            StoredFlags { replaced: true, lost: true, .. } => ReservationState::ReplacedAndLost,
+            StoredFlags { replaced: true, returned: true, .. } => ReservationState::Diverged,
+            StoredFlags { replaced: true, .. } => ReservationState::Replaced,
+            StoredFlags { suspended: true, lost: true, .. } => {
+                ReservationState::KeptAndLost(flags.suspended_by)
+            }
+            StoredFlags { suspended: true, .. } => ReservationState::Kept(flags.suspended_by),
+            StoredFlags { lost: true, .. } => ReservationState::Lost,
+            StoredFlags { contested: true, .. } => ReservationState::Contested,
+            _ => ReservationState::Active,
         }
     }
 }
 
-impl From<Standing> for StoredFlags {
-    fn from(standing: Standing) -> StoredFlags {
+impl From<ReservationState> for StoredFlags {
+    fn from(standing: ReservationState) -> StoredFlags {
         StoredFlags {
             suspended: standing.is_replaced()
-                || matches!(standing, Standing::Kept(_) | Standing::KeptAndLost(_)),
+                || matches!(standing, ReservationState::Kept(_) | ReservationState::KeptAndLost(_)),
             suspended_by: standing.scaled_away_by(),
             lost: standing.is_lost(),
             replaced: standing.is_replaced(),
-            returned: standing == Standing::Diverged,
+            returned: standing == ReservationState::Diverged,
             released: standing.release_time(),
-            contested: standing == Standing::Contested,
+            contested: standing == ReservationState::Contested,
         }
     }
 }
@@ -178,20 +190,20 @@ mod tests {
     }
 
     /// Each standing, with the fields that are stored for it.
-    fn standings() -> Vec<(Standing, Vec<&'static str>)> {
+    fn standings() -> Vec<(ReservationState, Vec<&'static str>)> {
         let time: Version = TIME.parse().unwrap();
         vec![
-            (Standing::Active, vec![]),
-            (Standing::Contested, vec!["contested"]),
-            (Standing::Lost, vec!["lost"]),
-            (Standing::Kept(None), vec!["suspended"]),
-            (Standing::Kept(Some(time)), vec!["suspended", "suspended_by"]),
-            (Standing::KeptAndLost(None), vec!["suspended", "lost"]),
-            (Standing::KeptAndLost(Some(time)), vec!["suspended", "suspended_by", "lost"]),
-            (Standing::Replaced, vec!["suspended", "replaced"]),
-            (Standing::ReplacedAndLost, vec!["suspended", "replaced", "lost"]),
-            (Standing::Diverged, vec!["suspended", "replaced", "returned"]),
-            (Standing::Released(time), vec!["released"]),
+            (ReservationState::Active, vec![]),
+            (ReservationState::Contested, vec!["contested"]),
+            (ReservationState::Lost, vec!["lost"]),
+            (ReservationState::Kept(None), vec!["suspended"]),
+            (ReservationState::Kept(Some(time)), vec!["suspended", "suspended_by"]),
+            (ReservationState::KeptAndLost(None), vec!["suspended", "lost"]),
+            (ReservationState::KeptAndLost(Some(time)), vec!["suspended", "suspended_by", "lost"]),
+            (ReservationState::Replaced, vec!["suspended", "replaced"]),
+            (ReservationState::ReplacedAndLost, vec!["suspended", "replaced", "lost"]),
+            (ReservationState::Diverged, vec!["suspended", "replaced", "returned"]),
+            (ReservationState::Released(time), vec!["released"]),
         ]
     }
 
@@ -220,13 +232,13 @@ mod tests {
             // The right sides are the conditions that releases apply to the flags.
             let is_usable = !released && !lost && !replaced;
             assert_eq!(standing.is_released(), released, "{fields:?}");
-            assert_eq!(standing == Standing::Active, is_usable && !suspended, "{fields:?}");
+            assert_eq!(standing == ReservationState::Active, is_usable && !suspended, "{fields:?}");
             assert_eq!(standing.is_kept(), is_usable && suspended, "{fields:?}");
             if released {
                 continue;
             }
             assert_eq!((standing.is_lost(), standing.is_replaced()), (lost, replaced), "{fields:?}");
-            assert_eq!(standing == Standing::Lost, lost && !replaced && !suspended, "{fields:?}");
+            assert_eq!(standing == ReservationState::Lost, lost && !replaced && !suspended, "{fields:?}");
             assert_eq!(record.is_diverged(), replaced && (lost || returned), "{fields:?}");
             assert_eq!(standing.scaled_away_by().is_some(), suspended && has_goal && !replaced, "{fields:?}");
         }
@@ -245,7 +257,7 @@ mod tests {
                 let step = format!("{before:?} + {transition:?} = {after:?}");
                 assert!(!before.is_released() || after == before, "{step}");
                 assert!(!before.is_replaced() || after.is_replaced() || after.is_released(), "{step}");
-                assert!(before != Standing::Contested || !after.is_kept(), "{step}");
+                assert!(before != ReservationState::Contested || !after.is_kept(), "{step}");
             }
         }
     }

@@ -29,15 +29,15 @@ pub(super) struct Survivor {
 
 /// Stored record of why an app is held.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Hold {
+pub struct RestorePause {
     pub volume: String,
     /// The workload that has used the volume since the backup.
     pub user: PathId,
 }
 
-impl Hold {
+impl RestorePause {
     pub(super) fn cause(&self) -> String {
-        let Hold { volume, user } = self;
+        let RestorePause { volume, user } = self;
         format!("is held, because {user} has used its volume {volume} since the restored backup was taken")
     }
 
@@ -51,13 +51,13 @@ impl Hold {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Survivors {
     pub tasks: CowMap<PathId, BTreeMap<TaskId, Survivor>>,
-    pub holds: CowMap<PathId, Hold>,
+    pub holds: CowMap<PathId, RestorePause>,
     /// More survivors are expected until this time. Set by the first subscription.
     expected_until: Option<Instant>,
 }
 
 impl Survivors {
-    pub(super) fn load(tasks: BTreeMap<TaskId, AgentId>, holds: BTreeMap<PathId, Hold>) -> Survivors {
+    pub(super) fn load(tasks: BTreeMap<TaskId, AgentId>, holds: BTreeMap<PathId, RestorePause>) -> Survivors {
         let holds = holds.into_iter().map(|(app, hold)| (app, Arc::new(hold))).collect();
         let mut survivors = Survivors { holds, ..Survivors::default() };
         for (task, agent) in tasks {
@@ -183,7 +183,7 @@ impl State {
         }
         let former: Vec<PathId> = self.apps.keys().filter(|app| has_mounted(app)).cloned().collect();
         for app in former {
-            self.hold_app(app, Hold { volume: volume.to_owned(), user: user.clone() }, out);
+            self.hold_app(app, RestorePause { volume: volume.to_owned(), user: user.clone() }, out);
         }
     }
 
@@ -196,7 +196,7 @@ impl State {
             }
             let demand = self.volumes.demand(&self.settings, app, goal, 1);
             let (volume, user) = RestorePoint::takeover(&self.volumes.known.map, &demand)?;
-            Some((app.clone(), Hold { volume, user: PathId::new(user.as_str()) }))
+            Some((app.clone(), RestorePause { volume, user: PathId::new(user.as_str()) }))
         };
         let restored =
             self.apps.keys().filter(|app| self.is_as_restored(app) && !self.survivors.holds.contains(*app));
@@ -205,7 +205,7 @@ impl State {
         }
     }
 
-    fn hold_app(&mut self, app: PathId, hold: Hold, out: &mut Vec<Effect>) {
+    fn hold_app(&mut self, app: PathId, hold: RestorePause, out: &mut Vec<Effect>) {
         out.push(Effect::Store(RecordChange::Hold(app.clone(), Some(hold.clone()))));
         self.survivors.holds.insert(app.clone(), hold);
         self.set_pending(&app, None);
@@ -213,8 +213,8 @@ impl State {
     }
 
     /// The hold of an app, if a goal would still write to its volume.
-    fn hold_on(&self, app: &PathId, goal: &Goal) -> Option<&Hold> {
-        let hold: &Hold = self.survivors.holds.get(app)?;
+    fn hold_on(&self, app: &PathId, goal: &Goal) -> Option<&RestorePause> {
+        let hold: &RestorePause = self.survivors.holds.get(app)?;
         let mounts = self.volumes.demand(&self.settings, app, goal, 1).mounts;
         (goal.spec.has_exclusive_volume() && mounts.contains_key(&hold.volume)).then_some(hold)
     }
@@ -225,7 +225,7 @@ impl State {
             return Ok(());
         }
         let Some(hold) = self.hold_on(app, goal) else { return Ok(()) };
-        Err(RequestError::Held(format!("{app} {}; {}", hold.cause(), Hold::remedy(app))))
+        Err(RequestError::Held(format!("{app} {}; {}", hold.cause(), RestorePause::remedy(app))))
     }
 
     pub(super) fn release_hold(&mut self, app: &PathId, out: &mut Vec<Effect>) {

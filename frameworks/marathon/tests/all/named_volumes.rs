@@ -8,7 +8,7 @@ use marathon::logic::{Event, Launch, PathId};
 use marathon::messages::task_info;
 use model::named_volumes::named_source;
 use model::volumes::operations::Arrival;
-use model::volumes::{Hold, MapContext, Presence, VolumeRecord, VolumeUpdate};
+use model::volumes::{MapContext, Presence, VolumeBlock, VolumeRecord, VolumeUpdate};
 use model::{AgentId, Moment, TaskState};
 use serde_json::{Value, json};
 
@@ -265,7 +265,7 @@ fn a_kill_for_a_held_volume_is_no_failure() {
         let launch = scheduler.offer(&SMALL_AND_LARGE).remove(0);
         scheduler.report(&launch.id, TaskState::Running);
         let before = scheduler.view().apps.get(&PathId::new("/shop/db")).unwrap().last_failure.clone();
-        let held = [(if is_held { "" } else { "other" }.to_owned(), Hold::default())].into();
+        let held = [(if is_held { "" } else { "other" }.to_owned(), VolumeBlock::default())].into();
         let context = MapContext { held, ..MapContext::default() };
         scheduler.step(Event::Volumes(VolumeUpdate { context, ..VolumeUpdate::default() }.into()));
         scheduler.report(&launch.id, TaskState::Killed);

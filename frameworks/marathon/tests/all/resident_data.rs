@@ -5,7 +5,7 @@ use marathon::logic::resize::{take_room, volume_sizes};
 use marathon::logic::{Adoption, Creation, Effect, Event, Launch, PathId, Request, ReservationId, Uuid};
 use model::volumes::operations::{Arrival, Handover};
 use model::volumes::transfers::VolumeRef;
-use model::volumes::{Hold, MapContext, VolumeUpdate};
+use model::volumes::{MapContext, VolumeBlock, VolumeUpdate};
 use model::{AgentId, Milli, TaskState};
 use serde_json::{Value, json};
 
@@ -254,7 +254,7 @@ fn an_instance_waits_for_a_move_and_takes_the_new_volumes_only_after_the_switch(
         handover,
         is_final: false,
     };
-    let held = [(volume(&launched[0]), Hold::default())].into();
+    let held = [(volume(&launched[0]), VolumeBlock::default())].into();
     send_context(&mut fixture, MapContext { held, arrivals: vec![arrival.clone()], ..MapContext::default() });
     fixture.scheduler.report(&launched[0].id, TaskState::Killed);
     assert!((0..3).all(|_| fixture.run().is_empty()));

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use model::endpoints::Endpoint;
 use model::resources::Ranges;
 use model::{AgentId, FrameworkId, TaskId};
-use routing::claims::Standing;
+use routing::claims::ClaimVerdict;
 use serde::{Deserialize, Serialize};
 
 pub type TaskKey = (FrameworkId, TaskId);
@@ -28,7 +28,7 @@ pub struct Framework {
     pub webui_url: Option<String>,
     /// The claims that it doesn't own. Tasks carry theirs in a label.
     #[serde(default)]
-    pub standing: Standing,
+    pub standing: ClaimVerdict,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,7 +109,7 @@ impl Task {
         let ip = if is_on_host { host } else { self.addresses.first().unwrap_or(host) };
         // A scheduler can name any port, such as the agent's or another team's.
         let is_foreign =
-            ip == host && !self.has_host_port(port.number) && Standing::read(&self.labels).team.is_some();
+            ip == host && !self.has_host_port(port.number) && ClaimVerdict::read(&self.labels).team.is_some();
         (!is_foreign).then(|| (ip, port.number).into())
     }
 
@@ -172,7 +172,7 @@ mod tests {
         assert_eq!(endpoints(&task), "172.17.0.2:80 10.0.0.1:31007 10.0.0.1:9000 -");
         task.addresses.netinfo = vec!["fd00::2".parse().unwrap()];
         assert_eq!(endpoints(&task), "[fd00::2]:80 10.0.0.1:31007 10.0.0.1:9000 -");
-        let label = Standing { team: Some("/shop".to_owned()), ..Standing::default() }.to_label();
+        let label = ClaimVerdict { team: Some("/shop".to_owned()), ..ClaimVerdict::default() }.to_label();
         task.labels.insert(label.key.clone(), label.value().to_owned());
         assert_eq!(endpoints(&task), "[fd00::2]:80 10.0.0.1:31007 - -");
     }

@@ -211,7 +211,7 @@ pub struct MapContext {
     pub awaits_scan: bool,
     /// The holds on launches, by the [id](operations::OldCopy::id) of each copy.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub held: BTreeMap<String, Hold>,
+    pub held: BTreeMap<String, VolumeBlock>,
     /// The operations that need something of schedulers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub arrivals: Vec<operations::Arrival>,
@@ -227,9 +227,13 @@ pub struct MapContext {
     pub needs_backups: BTreeMap<String, bool>,
 }
 
+/// The former name of [`VolumeBlock`].
+#[deprecated(note = "renamed to `VolumeBlock`")]
+pub type Hold = VolumeBlock;
+
 /// An operation, or a decision about a [reverted](marks) copy, that keeps tasks from starting on a volume.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Hold {
+pub struct VolumeBlock {
     /// The volume's role.
     pub role: String,
     /// What the volume waits for.

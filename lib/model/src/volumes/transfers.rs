@@ -271,10 +271,14 @@ pub struct Stamp {
     pub is_read_only: bool,
 }
 
+/// The former name of [`BackupCompleteness`].
+#[deprecated(note = "renamed to `BackupCompleteness`")]
+pub type Standing = BackupCompleteness;
+
 /// Whether a backup can be the latest one of a cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Standing {
+pub enum BackupCompleteness {
     /// It is the cluster's, and its set is complete.
     #[default]
     Complete,
@@ -316,7 +320,7 @@ pub struct Backup {
     /// See [`Member::replaces`].
     pub replaces: Vec<String>,
     /// What it is to the cluster that has listed it.
-    pub standing: Standing,
+    pub standing: BackupCompleteness,
     /// Whether another cluster has made it, and may still need it.
     pub is_shared: bool,
     /// The rest of its set.
@@ -349,7 +353,7 @@ pub struct Progress {
     pub total: u64,
     /// How long containers were frozen.
     pub pause_secs: f64,
-    /// The result of [`Step::List`]: the [complete](Standing::Complete) backups, oldest first. Clients of earlier versions
+    /// The result of [`Step::List`]: the [complete](BackupCompleteness::Complete) backups, oldest first. Clients of earlier versions
     /// take the last one for the latest.
     pub backups: Vec<Backup>,
     /// The partial ones, and those of other lines.

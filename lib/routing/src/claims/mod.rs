@@ -18,7 +18,7 @@ use crate::labels::{HostPattern, PathPattern};
 
 pub use holders::{NameHolder, NameHolders, OwnedName};
 pub use requested::{MAX_PER_APP, TaskClaims, of_aliases, of_dns_names, of_framework, service_name};
-pub use standing::Standing;
+pub use standing::ClaimVerdict;
 
 /// Longer paths and service names are truncated to this many bytes, which widens the claim.
 const MAX_PREFIX: usize = 200;

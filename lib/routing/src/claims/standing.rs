@@ -14,7 +14,7 @@ const LABEL: &str = "tepui.claims";
 /// nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Standing {
+pub struct ClaimVerdict {
     /// The top-level path of a task, if that belongs to a team.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub team: Option<String>,
@@ -27,13 +27,13 @@ pub struct Standing {
     pub has_catch_all: bool,
 }
 
-impl Standing {
+impl ClaimVerdict {
     /// Reads the master's label. Without a valid one, nothing is restricted.
-    pub fn read(labels: &BTreeMap<String, String>) -> Standing {
+    pub fn read(labels: &BTreeMap<String, String>) -> ClaimVerdict {
         labels.get(LABEL).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
     }
 
-    /// The label that [`Standing::read`] reads. It must come last, to override one that a scheduler has set.
+    /// The label that [`ClaimVerdict::read`] reads. It must come last, to override one that a scheduler has set.
     pub fn to_label(&self) -> v1::Label {
         v1::Label { key: LABEL.to_owned(), value: serde_json::to_string(self).ok() }
     }

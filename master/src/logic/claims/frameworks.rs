@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::FrameworkId;
-use routing::claims::{self, Kind, Standing};
+use routing::claims::{self, ClaimVerdict, Kind};
 use security::access::{Action, Object, Path, Subject};
 
 use super::table::{ClaimRow, ClaimTable, Holder, Source, Vips};
@@ -21,7 +21,7 @@ impl ClaimTable {
     }
 
     /// The names that a framework doesn't own, if there are any.
-    pub fn standing_of_framework(&self, framework: &Framework) -> Option<Standing> {
+    pub fn standing_of_framework(&self, framework: &Framework) -> Option<ClaimVerdict> {
         if !self.has_teams() || framework.unregistered.is_some() {
             return None;
         }
@@ -30,7 +30,7 @@ impl ClaimTable {
             missing_names.remove(&row.name);
         }
         let unowned: BTreeSet<String> = missing_names.into_iter().map(String::from).collect();
-        (!unowned.is_empty()).then_some(Standing { unowned, ..Standing::default() })
+        (!unowned.is_empty()).then_some(ClaimVerdict { unowned, ..ClaimVerdict::default() })
     }
 }
 

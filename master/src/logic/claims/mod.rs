@@ -19,7 +19,7 @@ use std::mem::take;
 use std::sync::Arc;
 
 use model::Instant;
-use routing::claims::{self, Claim, Standing, TaskClaims};
+use routing::claims::{self, Claim, ClaimVerdict, TaskClaims};
 use routing::dns_labels::ALIASES_LABEL;
 use security::access::{AccessRecord, Action, Object, PATH_LABEL, Path};
 use wire::v1;
@@ -75,7 +75,7 @@ impl ClaimTable {
     }
 
     /// The decision about a task's claims; none in a cluster without teams.
-    pub fn standing_of(&self, framework: &Framework, task: &Task) -> Option<Standing> {
+    pub fn standing_of(&self, framework: &Framework, task: &Task) -> Option<ClaimVerdict> {
         if !self.has_teams() {
             return None;
         }
@@ -85,7 +85,7 @@ impl ClaimTable {
         let team = self.teams.get(&owner).map(Path::to_string);
         let catch_all = Claim::catch_all();
         let has_catch_all = team.is_some() && names.contains(&catch_all) && self.owns(&owner, &catch_all);
-        Some(Standing { team, unowned, has_catch_all })
+        Some(ClaimVerdict { team, unowned, has_catch_all })
     }
 
     /// Whether a task may use a name.

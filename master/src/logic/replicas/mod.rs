@@ -3,6 +3,10 @@
 //! A labelled launch creates the record (`launch`), and its scheduler releases it. A change counts at once, and no launch
 //! waits for its write: the task's labels restore a record that was lost. Only the deletion of a root waits. Holds are
 //! never stored, but derived from the records before each offer (`holds`).
+//!
+//! For example, replica 1 of `/shop/db` runs with 2 CPUs on an agent that has 8, and no other task does. Offers have 6
+//! CPUs. When the task crashes they still have 6, because the record holds the other 2. If another app takes those 6, the
+//! replica's next launch gets its 2 from the hold. If Marathon releases the replica instead, they are offered again.
 
 mod growth;
 mod holds;

@@ -15,7 +15,7 @@ use model::volumes::backups::BackupStatus;
 use model::volumes::marks::{ExpectedMarks, is_reverted};
 use model::volumes::operations::{Operation, Source};
 use model::volumes::transfers::VolumeRef;
-use model::volumes::{Hold, Presence};
+use model::volumes::{Presence, VolumeBlock};
 use model::{AgentId, Timestamp};
 use security::access::Path;
 use serde::{Deserialize, Serialize};
@@ -286,10 +286,11 @@ pub(super) fn on_replaced(state: &mut State, volume: &VolumeRef) {
 }
 
 /// The holds on launches. The persistence ids of other frameworks may repeat, so only their agents refuse those.
-pub(super) fn holds(table: &VolumeTable) -> BTreeMap<String, Hold> {
+pub(super) fn holds(table: &VolumeTable) -> BTreeMap<String, VolumeBlock> {
     let mut holds = BTreeMap::new();
     for MarkRecord { volume, copy, .. } in table.marks().filter(|record| record.is_reverted) {
-        let hold = Hold { role: volume.role.clone(), operation: DECISION.to_owned(), is_reverted: true };
+        let hold =
+            VolumeBlock { role: volume.role.clone(), operation: DECISION.to_owned(), is_reverted: true };
         if volume.path().is_some() {
             holds.insert(copy.clone(), hold);
         } else if volume.instance().is_some() {

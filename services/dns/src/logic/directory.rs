@@ -6,7 +6,7 @@ use std::sync::Arc;
 use discovery::{Directory as Tables, Framework, Task, TaskKey};
 use model::endpoints::EndpointStatus;
 use model::{AgentId, CowMap, FrameworkId, TaskId};
-use routing::claims::{Kind, Standing};
+use routing::claims::{ClaimVerdict, Kind};
 
 use super::records;
 use super::rules::Rules;
@@ -175,7 +175,7 @@ impl Directory {
             }
             Row::Task(key) => {
                 let task = tables.task(key).filter(|task| self.rank_of(task).is_some())?;
-                if !Standing::read(&task.labels).owns_all(Kind::Dns) {
+                if !ClaimVerdict::read(&task.labels).owns_all(Kind::Dns) {
                     return None;
                 }
                 let framework = self.named_framework(&key.0)?;

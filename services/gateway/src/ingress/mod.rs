@@ -72,7 +72,7 @@ use default_route::DefaultRouter;
 use handler::{Counters, Handler};
 use middlewares::Middlewares;
 use outcomes::{AccessLog, Monitor, Outcomes};
-use routes::{Hold, RoutingTable, TableBuilder, Wanted};
+use routes::{RouteHold, RoutingTable, TableBuilder, Wanted};
 use servers::{Generation, Servers};
 use stopped::StoppedHosts;
 use tcp::TcpPorts;
@@ -403,7 +403,7 @@ fn start_holds(
     sources: HoldSources,
     builder: &mut TableBuilder,
     parts: &mut JoinSet<()>,
-) -> (watch::Receiver<Wanted>, watch::Sender<Vec<Hold>>) {
+) -> (watch::Receiver<Wanted>, watch::Sender<Vec<RouteHold>>) {
     let saved = sources.file.as_deref().map(wanted::load).unwrap_or_default();
     builder.restore(&saved, Instant::now());
     let holds = watch::Sender::new(saved);
@@ -425,7 +425,7 @@ async fn follow_directory(
     mut wanted: watch::Receiver<Wanted>,
     mut builder: TableBuilder,
     tables: watch::Sender<Arc<RoutingTable>>,
-    holds: watch::Sender<Vec<Hold>>,
+    holds: watch::Sender<Vec<RouteHold>>,
 ) {
     loop {
         let current = directory.borrow_and_update().clone();

@@ -8,7 +8,7 @@ use sdk::http::{HttpClient, HttpRequest};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::routes::{Hold, Wanted};
+use super::routes::{RouteHold, Wanted};
 use super::stopped::{MarathonAddress, REFUSAL_PAUSE};
 
 /// A stopped service keeps its routes from other stacks for up to this long.
@@ -52,12 +52,12 @@ pub(super) async fn follow(client: HttpClient, marathon: MarathonAddress, wanted
 }
 
 /// The saved holds; none if the file is missing or damaged.
-pub(super) fn load(file: &Path) -> Vec<Hold> {
+pub(super) fn load(file: &Path) -> Vec<RouteHold> {
     fs::read(file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
 }
 
 /// Saves the holds after each change.
-pub(super) async fn keep_saved(file: PathBuf, mut holds: watch::Receiver<Vec<Hold>>) {
+pub(super) async fn keep_saved(file: PathBuf, mut holds: watch::Receiver<Vec<RouteHold>>) {
     while holds.changed().await.is_ok() {
         let current = holds.borrow_and_update().clone();
         let file = file.clone();

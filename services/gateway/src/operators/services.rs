@@ -9,7 +9,7 @@ use coordination::HostPort;
 use discovery::{Directory, Framework, Task};
 use http::{StatusCode, Uri};
 use model::endpoints::{EndpointStatus, serving_status};
-use routing::claims::{Claim, Kind, SCHEDULER_NAMES, Standing, service_name};
+use routing::claims::{Claim, ClaimVerdict, Kind, SCHEDULER_NAMES, service_name};
 use security::access::{PATH_LABEL, Path};
 use serving::ErrorResponse;
 use tokio::sync::watch;
@@ -58,7 +58,7 @@ impl Services {
         let mut services = Services::default();
         for (_, task) in directory.tasks() {
             let name = service_name(&task.labels).filter(|name| !SCHEDULER_NAMES.contains(name));
-            if let Some(name) = name.filter(|name| owns(&Standing::read(&task.labels), name)) {
+            if let Some(name) = name.filter(|name| owns(&ClaimVerdict::read(&task.labels), name)) {
                 services.add_task(name, task, directory, former);
             }
         }
@@ -140,10 +140,10 @@ impl Services {
 /// Whether a task is a container of a team's pod. Unlike an app's name, a container's is free to choose.
 fn is_team_pod(task: &Task) -> bool {
     task.discovery.as_ref().is_some_and(|discovery| discovery.name != task.name)
-        && Standing::read(&task.labels).team.is_some()
+        && ClaimVerdict::read(&task.labels).team.is_some()
 }
 
-fn owns(standing: &Standing, name: &str) -> bool {
+fn owns(standing: &ClaimVerdict, name: &str) -> bool {
     Claim::service(name).is_some_and(|claim| standing.owns(&claim))
 }
 

@@ -6,7 +6,7 @@ use model::problems::{Problem, ProblemKind, Subject};
 
 use super::explanation::instances;
 use crate::logic::state::{Phase, View};
-use crate::logic::survivors::Hold;
+use crate::logic::survivors::RestorePause;
 
 impl View {
     pub(super) fn restore_problems(&self, _: Moment) -> Vec<Problem> {
@@ -49,7 +49,7 @@ impl View {
         let subject = Subject::new("app", id);
         let problem = if let Some(hold) = self.survivors.holds.get(id) {
             self.run_spec(id).filter(|(_, goal)| goal.count.number() != Some(0))?;
-            Problem::critical(ProblemKind::AppHeld, subject, hold.cause(), Hold::remedy(id))
+            Problem::critical(ProblemKind::AppHeld, subject, hold.cause(), RestorePause::remedy(id))
         } else if let Some(task) = self.survivors.tasks.get(id).and_then(|tasks| tasks.keys().next()) {
             let counted = instances(self.survivors.count(id), "runs", "run");
             let cause = format!("{counted} unmanaged, because the restored backup lacks its definition");

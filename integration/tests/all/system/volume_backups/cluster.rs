@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::server::site::{CHANGE_TIMEOUT, Site, Size, start_first_server};
 use crate::system::whole_system::RECORD_PID;
 
-/// Defines `hold STEP`, the other side of [`Hold`], for the directory `$holds`.
+/// Defines `hold STEP`, the other side of [`ScriptPause`], for the directory `$holds`.
 pub const HOLD_FUNCTION: &str = r#"hold() {
     [ -e "$holds/hold-$1" ] || return 0
     touch "$holds/held-$1"
@@ -273,26 +273,26 @@ impl Cluster {
 }
 
 /// Makes a script wait at a step, until this is dropped.
-pub struct Hold {
+pub struct ScriptPause {
     request: PathBuf,
     reply: PathBuf,
     lease: Option<Child>,
 }
 
-impl Hold {
-    pub fn at(directory: &Path, step: &str) -> Hold {
+impl ScriptPause {
+    pub fn at(directory: &Path, step: &str) -> ScriptPause {
         let request = directory.join(format!("hold-{step}"));
         fs::write(&request, "").or_fail(request.display());
-        Hold { request, reply: directory.join(format!("held-{step}")), lease: None }
+        ScriptPause { request, reply: directory.join(format!("held-{step}")), lease: None }
     }
 
     /// Keeps an agent from finishing its copy of a file, for at most 45 seconds. A pass beside the running app skips
     /// the file, and the last one waits for it.
-    pub fn of_copy(directory: &Path, file: &Path) -> Hold {
+    pub fn of_copy(directory: &Path, file: &Path) -> ScriptPause {
         needs!("python3");
         let [request, reply] = ["hold-copy", "held-copy"].map(|name| directory.join(name));
         let lease = Command::new("python3").args(["-c", LEASE]).args([file, &request, &reply]).spawn();
-        let hold = Hold { request, reply, lease: Some(lease.or_fail("python3")) };
+        let hold = ScriptPause { request, reply, lease: Some(lease.or_fail("python3")) };
         eventually("the lease is taken", || hold.request.exists().then_some(()));
         hold
     }
@@ -302,7 +302,7 @@ impl Hold {
     }
 }
 
-impl Drop for Hold {
+impl Drop for ScriptPause {
     fn drop(&mut self) {
         // A failed test may not have reached the step.
         let _ = fs::remove_file(&self.reply);

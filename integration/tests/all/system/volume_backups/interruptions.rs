@@ -6,7 +6,7 @@ use std::fs;
 use integration::{OrFail, TestCommand, eventually};
 use serde_json::json;
 
-use super::cluster::{Backend, Cluster, Hold};
+use super::cluster::{Backend, Cluster, ScriptPause};
 use super::writer::{self, data_on, read_log, replaced_on, wait_for_writes};
 use crate::server::site::Size;
 use crate::system::whole_system::{RECORD_PID, kill_service};
@@ -137,9 +137,9 @@ impl Case {
     fn interrupt(self, cluster: &mut Cluster, log: &str) -> TestCommand {
         let name = format!("{:?}", self.step).to_lowercase();
         let hold = match self.step {
-            Step::Stop => Hold::at(&data_on(cluster, self.from), &name),
+            Step::Stop => ScriptPause::at(&data_on(cluster, self.from), &name),
             Step::Copy => writer::hold_copy(cluster, self.from),
-            _ => Hold::at(&cluster.agent(self.agent()).path(""), &name),
+            _ => ScriptPause::at(&cluster.agent(self.agent()).path(""), &name),
         };
         let mut line = format!("{RECORD_PID} {}", self.command());
         if self.operation == Operation::Backup && self.step == Step::Copy && self.victim == Victim::Agent {

@@ -4,7 +4,7 @@ use std::fs;
 
 use integration::{OrFail, eventually};
 
-use super::cluster::{Cluster, Hold};
+use super::cluster::{Cluster, ScriptPause};
 use super::writer;
 use crate::system::whole_system::kill_service;
 
@@ -27,7 +27,7 @@ fn backups(cluster: &Cluster) -> Vec<serde_json::Value> {
 
 /// An unused volume is read in place. A second command doesn't join the upload, which has an earlier state.
 fn back_up_twice(cluster: &Cluster) {
-    let hold = Hold::at(&cluster.agent(1).path(""), "upload");
+    let hold = ScriptPause::at(&cluster.agent(1).path(""), "upload");
     let first = cluster.site.user.spawn(&format!("tepui volume backup {NOTES}"));
     eventually("the upload begins", || hold.is_reached().then_some(()));
     assert_eq!(cluster.agent(1).run("find /var/lib/tepui/agent/volumes/destroyed -type f"), "");

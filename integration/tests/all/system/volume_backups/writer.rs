@@ -9,7 +9,7 @@ use integration::eventually;
 use integration::images::{Layer, busybox};
 use serde_json::{Value, json};
 
-use super::cluster::{Cluster, HOLD_FUNCTION, Hold};
+use super::cluster::{Cluster, HOLD_FUNCTION, ScriptPause};
 
 const SCRIPT: &str = r#"cd /data
 trap 'hold stop; echo stop >>log; exit' TERM
@@ -40,8 +40,8 @@ pub fn data_on(cluster: &Cluster, agent: usize) -> PathBuf {
 }
 
 /// Holds the last pass over the volume on an agent.
-pub fn hold_copy(cluster: &Cluster, agent: usize) -> Hold {
-    Hold::of_copy(&cluster.agent(agent).path(""), &data_on(cluster, agent).join("large"))
+pub fn hold_copy(cluster: &Cluster, agent: usize) -> ScriptPause {
+    ScriptPause::of_copy(&cluster.agent(agent).path(""), &data_on(cluster, agent).join("large"))
 }
 
 /// Waits until the app has been frozen or stopped for a while.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::history::family;
 use super::{Line, LineSummary, Snapshot, UNTAGGED};
 use crate::volumes::backups::{BackupStatus, History, MAX_PAST_STATUSES};
-use crate::volumes::transfers::{Backup, Companion, Member, Standing, VolumeRef};
+use crate::volumes::transfers::{Backup, BackupCompleteness, Companion, Member, VolumeRef};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -96,7 +96,7 @@ impl<'a> Listing<'a> {
     }
 
     /// Whether a backup belongs to the cluster's history, and if so whether its set is complete.
-    pub fn standing(&self, snapshot: &Snapshot) -> Standing {
+    pub fn standing(&self, snapshot: &Snapshot) -> BackupCompleteness {
         let backup = &snapshot.backup;
         let is_seen = match self.line {
             None => true,
@@ -109,11 +109,11 @@ impl<'a> Listing<'a> {
             }
         };
         if !is_seen {
-            Standing::OtherLine
+            BackupCompleteness::OtherLine
         } else if snapshot.part.is_some() && !self.complete_sets.contains(&backup.set) {
-            Standing::Partial
+            BackupCompleteness::Partial
         } else {
-            Standing::Complete
+            BackupCompleteness::Complete
         }
     }
 
@@ -124,7 +124,7 @@ impl<'a> Listing<'a> {
 
     /// The backups that the cluster sees, oldest first.
     pub fn seen(&self) -> impl DoubleEndedIterator<Item = &Snapshot> {
-        self.backups.iter().filter(|snapshot| self.standing(snapshot) != Standing::OtherLine)
+        self.backups.iter().filter(|snapshot| self.standing(snapshot) != BackupCompleteness::OtherLine)
     }
 
     /// A volume's backups of all lines as clients get them, oldest first.
@@ -155,7 +155,7 @@ impl<'a> Listing<'a> {
         let is_undecided = self.line.is_some_and(|line| line.is_undecided);
         let mut backups: Vec<&Snapshot> =
             if is_undecided { self.backups.iter().collect() } else { self.seen().collect() };
-        backups.sort_by_key(|snapshot| self.standing(snapshot) != Standing::Partial);
+        backups.sort_by_key(|snapshot| self.standing(snapshot) != BackupCompleteness::Partial);
         let names: BTreeSet<&VolumeRef> =
             backups.iter().copied().filter_map(|snapshot| snapshot.volume.as_ref()).collect();
 
@@ -208,7 +208,7 @@ impl<'a> Listing<'a> {
 
     /// Whether another cluster may need a backup, so that a purge takes it only by its id.
     pub fn is_shared(&self, snapshot: &Snapshot) -> bool {
-        self.standing(snapshot) == Standing::OtherLine
+        self.standing(snapshot) == BackupCompleteness::OtherLine
             || !self.is_owned(&snapshot.backup)
             || (snapshot.backup.line.is_empty() && self.has_joined(UNTAGGED))
     }
@@ -240,7 +240,7 @@ impl<'a> Listing<'a> {
             let is_last_of_day = days.len() < retention.daily && !days.contains(&day);
             let is_kept = is_among_last || is_last_of_day || now_ms - time_ms < retention.within_ms;
 
-            if self.standing(snapshot) == Standing::Complete {
+            if self.standing(snapshot) == BackupCompleteness::Complete {
                 newer_count += 1;
                 days.insert(day);
             }
@@ -306,8 +306,10 @@ impl<'a> Listing<'a> {
 
     /// The id of the complete backup with the newest data up to a time.
     fn last_before<'s>(&self, history: &[&'s Snapshot], time_ms: u64) -> Option<&'s str> {
-        let complete =
-            history.iter().copied().filter(|snapshot| self.standing(snapshot) == Standing::Complete);
+        let complete = history
+            .iter()
+            .copied()
+            .filter(|snapshot| self.standing(snapshot) == BackupCompleteness::Complete);
         let earlier = complete.map(|snapshot| &snapshot.backup).filter(|backup| backup.time_ms <= time_ms);
         earlier.max_by_key(|backup| backup.time_ms).map(|backup| backup.id.as_str())
     }

@@ -14,6 +14,10 @@
 //! - A *set* is the volumes that were frozen together. It is complete once the target has had them all.
 //!
 //! All three are [tags](Snapshot) of restic's snapshots, and a [`Listing`] makes every choice from them.
+//!
+//! For example, cluster A has made the backups 1 to 3 when B is restored from its target. A was only cut off, and adds
+//! 4 and 5. A restore on B still takes 3, and after B's first backup 6, even if A's clock gives 5 the latest date. B
+//! counts 4 and 5 as another line's, so its retention never deletes them.
 
 mod history;
 mod listing;

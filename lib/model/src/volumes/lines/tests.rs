@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::volumes::VolumeRecord;
 use crate::volumes::backups::Schedule;
-use crate::volumes::transfers::{Backup, Member, SCHEDULED_JOB, Standing, VolumeRef};
+use crate::volumes::transfers::{Backup, BackupCompleteness, Member, SCHEDULED_JOB, VolumeRef};
 
 const REPOSITORY: &str = "path-shop";
 const HOUR_MS: u64 = 3_600_000;
@@ -124,7 +124,7 @@ impl World {
 
     fn choice(&self, cluster: &Cluster, index: usize) -> Option<usize> {
         let mut backups = self.listing(&cluster.line).backups_of(&volume(index));
-        backups.retain(|backup| backup.standing == Standing::Complete);
+        backups.retain(|backup| backup.standing == BackupCompleteness::Complete);
         latest(&backups, Some(&cluster.records[index])).unwrap().map(|backup| backup.id.parse().unwrap())
     }
 
@@ -344,7 +344,7 @@ fn untagged_backups_are_complete_sets_in_the_order_of_their_times() {
     let backups = listing.backups_of(&VolumeRef { role: "*".to_owned(), name: "pg#data#1".to_owned() });
     assert_eq!(
         Vec::from_iter(backups.iter().map(|backup| (backup.id.as_str(), backup.standing))),
-        [("a", Standing::Complete), ("b", Standing::Complete)]
+        [("a", BackupCompleteness::Complete), ("b", BackupCompleteness::Complete)]
     );
     let [last] = &listing.last_backups()[..] else { panic!() };
     assert_eq!((last.history.succeeded, last.history.was_idle), (Some(9), true));

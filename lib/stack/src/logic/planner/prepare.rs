@@ -1,4 +1,12 @@
 //! The planner: makes the plan of a stack from its files and the [facts](super::facts).
+//!
+//! It does no I/O. When it lacks a fact, it stops with a [question](super::facts::Question), and is run again from the
+//! start with the answer among its facts.
+//!
+//! For example, a project has the services `db` and `web`, and the user has edited a variable of `web`. Early runs ask for
+//! the project's translation and for its images. A later one asks for Marathon's dry run, which reports one changed field
+//! of `web`, and another for the free room, since `web` is replaced. The last run has no question, and returns a plan
+//! that keeps `db` and updates `web`.
 
 use std::collections::BTreeSet;
 

@@ -49,7 +49,7 @@ use std::time::Duration;
 use model::problems::{Problem, ProblemKind, Subject};
 use model::volumes::operations::{Arrival, Failure, Operation, Phase, Plan, Source};
 use model::volumes::transfers::{Replacement, Step};
-use model::volumes::{Hold, Presence};
+use model::volumes::{Presence, VolumeBlock};
 use model::{AgentId, Instant};
 use security::access::Path;
 
@@ -487,12 +487,15 @@ fn switch(state: &mut State, operation: &Operation, elapsed: Duration) -> Next {
 }
 
 /// The holds on launches, by the id of each old copy.
-pub(super) fn holds(state: &State) -> BTreeMap<String, Hold> {
+pub(super) fn holds(state: &State) -> BTreeMap<String, VolumeBlock> {
     let mut holds = BTreeMap::new();
     for operation in state.volumes.operations().filter(|operation| operation.holds_launches()) {
         for part in &operation.plan.parts {
-            let hold =
-                Hold { role: part.volume.role.clone(), operation: operation.to_string(), is_reverted: false };
+            let hold = VolumeBlock {
+                role: part.volume.role.clone(),
+                operation: operation.to_string(),
+                is_reverted: false,
+            };
             holds.extend(part.old.as_ref().map(|old| (old.id.clone(), hold)));
         }
     }

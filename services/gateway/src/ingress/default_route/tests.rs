@@ -1,7 +1,7 @@
 //! Tests of default routes, with small servers on this host.
 
 use discovery::logic::Event;
-use routing::claims::Standing;
+use routing::claims::ClaimVerdict;
 use routing::default_route::label_key;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
@@ -57,7 +57,7 @@ impl Fixture {
     }
 
     /// Adds an app that asks for the default route of a port, and waits until the table has the app.
-    async fn add(&mut self, name: &str, port: SocketAddr, server: SocketAddr, standing: &Standing) {
+    async fn add(&mut self, name: &str, port: SocketAddr, server: SocketAddr, standing: &ClaimVerdict) {
         let key = label_key(port.port());
         let claims = standing.to_label();
         let labels =
@@ -153,7 +153,7 @@ fn client_hello(name: &str, protocols: u8) -> Vec<u8> {
 async fn only_requests_for_unused_names_reach_the_default_route() {
     let mut fixture = Fixture::start(false).await;
     assert_eq!(fixture.status("free.example", "/").await, "404");
-    fixture.add("proxy", fixture.http, start_mirror(), &Standing::default()).await;
+    fixture.add("proxy", fixture.http, start_mirror(), &ClaimVerdict::default()).await;
     assert!(matches!(fixture.router().decide(false, "free.example"), Fallback::Unknown));
     fixture.reserve();
     for host in ["free.example", "127.0.0.1:80", "[::1]", "wild.example", "www.claimed.example"] {
@@ -172,7 +172,7 @@ async fn only_requests_for_unused_names_reach_the_default_route() {
 #[tokio::test]
 async fn only_connections_for_unused_names_are_passed_through() {
     let mut fixture = Fixture::start(false).await;
-    fixture.add("proxy", fixture.https, start_echo().await, &Standing::default()).await;
+    fixture.add("proxy", fixture.https, start_echo().await, &ClaimVerdict::default()).await;
     fixture.reserve();
     let large = client_hello("free.example", 100);
     for bytes in
@@ -206,7 +206,7 @@ async fn only_connections_for_unused_names_are_passed_through() {
 #[tokio::test]
 async fn proxy_header_is_not_passed_through() {
     let mut fixture = Fixture::start(true).await;
-    fixture.add("proxy", fixture.https, start_echo().await, &Standing::default()).await;
+    fixture.add("proxy", fixture.https, start_echo().await, &ClaimVerdict::default()).await;
     fixture.reserve();
     let header = "PROXY TCP4 192.0.2.1 192.0.2.2 1234 443\r\n";
     assert!(fixture.is_passed_through(header, &client_hello("free.example", 0)).await);
@@ -217,9 +217,9 @@ async fn proxy_header_is_not_passed_through() {
 async fn default_route_of_a_team_needs_the_confirmed_claim() {
     let mut fixture = Fixture::start(false).await;
     fixture.reserve();
-    let unconfirmed = Standing { team: Some("/shop".to_owned()), ..Standing::default() };
-    let unowned = Standing { unowned: ["host:*".to_owned()].into(), ..Standing::default() };
-    let confirmed = Standing { has_catch_all: true, ..unconfirmed.clone() };
+    let unconfirmed = ClaimVerdict { team: Some("/shop".to_owned()), ..ClaimVerdict::default() };
+    let unowned = ClaimVerdict { unowned: ["host:*".to_owned()].into(), ..ClaimVerdict::default() };
+    let confirmed = ClaimVerdict { has_catch_all: true, ..unconfirmed.clone() };
     for (name, standing, expected) in
         [("a", unconfirmed, "404"), ("b", unowned, "404"), ("c", confirmed, "200")]
     {
@@ -259,7 +259,7 @@ async fn only_claims_of_the_default_route_itself_fall_through() {
 #[tokio::test]
 async fn names_of_a_deleted_app_fall_through_once_marathon_has_been_asked() {
     let mut fixture = Fixture::start(false).await;
-    fixture.add("proxy", fixture.http, start_mirror(), &Standing::default()).await;
+    fixture.add("proxy", fixture.http, start_mirror(), &ClaimVerdict::default()).await;
     fixture.reserve();
     let labels = [
         ("HAPROXY_DEPLOYMENT_GROUP", "old"),
@@ -292,7 +292,7 @@ async fn names_of_a_deleted_app_fall_through_once_marathon_has_been_asked() {
 #[tokio::test]
 async fn saved_names_count_while_no_master_leads() {
     let mut fixture = Fixture::start(false).await;
-    fixture.add("proxy", fixture.http, start_mirror(), &Standing::default()).await;
+    fixture.add("proxy", fixture.http, start_mirror(), &ClaimVerdict::default()).await;
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("reserved");
     let names = ReservedNames::new(&[], Vec::new(), &[claim("host:claimed.example", "/team")]);
@@ -313,7 +313,7 @@ async fn saved_names_count_while_no_master_leads() {
 #[tokio::test]
 async fn new_route_ends_the_connections_for_its_name() {
     let mut fixture = Fixture::start(false).await;
-    fixture.add("proxy", fixture.https, start_echo().await, &Standing::default()).await;
+    fixture.add("proxy", fixture.https, start_echo().await, &ClaimVerdict::default()).await;
     fixture.reserve();
     let mut hello = client_hello("new.example", 0);
     let mut stream = TcpStream::connect(fixture.https).await.unwrap();

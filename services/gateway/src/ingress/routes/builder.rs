@@ -12,13 +12,13 @@ use model::endpoints::{EndpointStatus, serving_status};
 use model::limits::Usage;
 use model::resources::Ranges;
 use model::services::STACK_LABEL;
-use routing::claims::{Claim as Name, Kind, Standing, TaskClaims};
+use routing::claims::{Claim as Name, ClaimVerdict, Kind, TaskClaims};
 use routing::default_route::{self, DefaultRoutes};
 use security::access::PATH_LABEL;
 use serving::problems::{Problem, ProblemKind, ProblemList};
 
 use super::claims::{AppClaims, Claim, Claimant, Claims, Place};
-use super::holds::{Hold, Labels, Wanted, created, service_path, stop_command};
+use super::holds::{Labels, RouteHold, Wanted, created, service_path, stop_command};
 use super::ports::{fixed_address, port_index};
 use super::{RoutingTable, Workload};
 use crate::ingress::instances::Instance;
@@ -81,7 +81,7 @@ impl Version {
             problems.push(workload.problem(ProblemKind::RouteClosed, cause, "correct the label"));
         }
 
-        let standing = Standing::read(task_labels);
+        let standing = ClaimVerdict::read(task_labels);
         let mut owned = TaskClaims::at_gateway(task_labels).into_all();
         owned.retain(|name| standing.owns(name));
         exposures.tcp.retain(|exposure| owned.contains(&Name::port(exposure.listen)));
@@ -120,7 +120,7 @@ pub(in crate::ingress) struct TableBuilder {
     next_number: u64,
     wanted: Wanted,
     /// The holds of the last table.
-    pub(in crate::ingress) holds: Vec<Hold>,
+    pub(in crate::ingress) holds: Vec<RouteHold>,
     instances: BTreeMap<(TaskKey, SocketAddr), Arc<Instance>>,
     /// The problems of the last table.
     pub(in crate::ingress) problems: Vec<Problem>,
@@ -134,11 +134,11 @@ impl TableBuilder {
     }
 
     /// Adds the apps that held their routes before a restart.
-    pub(in crate::ingress) fn restore(&mut self, holds: &[Hold], now: Instant) {
-        for Hold { framework, name, since, holders, labels } in holds.iter().cloned() {
+    pub(in crate::ingress) fn restore(&mut self, holds: &[RouteHold], now: Instant) {
+        for RouteHold { framework, name, since, holders, labels } in holds.iter().cloned() {
             let mut app = App { since, holders, ..App::new(&name, &labels, now) };
             app.versions.push(Version::read(&labels, &self.group, &self.allowed_ports, &app.workload));
-            let team = Standing::read(&labels).team;
+            let team = ClaimVerdict::read(&labels).team;
             self.apps.insert(AppId { framework: framework.as_str().into(), name, team }, app);
         }
     }
@@ -361,7 +361,7 @@ fn exposed_tasks(directory: &Directory) -> (BTreeMap<AppId, Tasks<'_>>, u64) {
     let mut hasher = DefaultHasher::new();
     let is_exposed = |task: &Task| labels::has_any(&task.labels) || default_route::is_requested(&task.labels);
     for (key, task) in directory.tasks().filter(|(_, task)| is_exposed(task)) {
-        let standing = Standing::read(&task.labels);
+        let standing = ClaimVerdict::read(&task.labels);
         (key, directory.endpoint(task), task.addresses.first(), &standing).hash(&mut hasher);
         let id = AppId { framework: key.0.clone(), name: app_name(task), team: standing.team };
         apps.entry(id).or_default().push((key, task));
@@ -454,11 +454,11 @@ impl App {
         names.filter(|name| name.kind() != Kind::Host).map(|name| (stack.clone(), name.clone())).collect()
     }
 
-    fn hold(&self, id: &AppId) -> Option<Hold> {
+    fn hold(&self, id: &AppId) -> Option<RouteHold> {
         if self.holders.is_empty() {
             return None;
         }
-        Some(Hold {
+        Some(RouteHold {
             framework: id.framework.to_string(),
             name: id.name.clone(),
             since: self.since.clone(),

@@ -42,7 +42,7 @@ impl Cluster {
     fn restart_gateway(&mut self) {
         let saved = serde_json::to_string(&self.builder.holds).unwrap();
         self.builder = TableBuilder::new("external".to_owned());
-        self.builder.restore(&serde_json::from_str::<Vec<Hold>>(&saved).unwrap(), self.now);
+        self.builder.restore(&serde_json::from_str::<Vec<RouteHold>>(&saved).unwrap(), self.now);
         self.build();
     }
 

@@ -34,7 +34,7 @@ impl Wanted {
 
 /// An app that holds its routes, as it is saved for a restart of the gateway.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::ingress) struct Hold {
+pub(in crate::ingress) struct RouteHold {
     pub(super) framework: String,
     pub(super) name: String,
     pub(super) since: Option<String>,

@@ -20,7 +20,7 @@ use super::outcomes::{AppCounters, Cause};
 use super::waiting::Outage;
 
 pub(super) use builder::TableBuilder;
-pub(super) use holds::{Hold, Wanted};
+pub(super) use holds::{RouteHold, Wanted};
 
 #[derive(Debug, Default)]
 pub(super) struct RoutingTable {

@@ -168,7 +168,7 @@ impl NewClaim {
 }
 
 /// What the cluster says about the ingress, the claim and the user.
-struct Standing {
+struct IngressStatus {
     ingress: IngressInfo,
     /// The visible paths that have the claim: apps, and top-level paths with which it is shared.
     holders: BTreeSet<Path>,
@@ -239,7 +239,7 @@ pub fn assign(
     }
 
     let rights = facts.claim_rights()?;
-    let standing = Standing {
+    let standing = IngressStatus {
         ingress: ingress.clone(),
         holders: if ingress.has_teams {
             recorded_holders(&rights.list, snapshot)
@@ -300,7 +300,7 @@ enum Obstacle {
 
 /// Decides about the default routes of a stack.
 struct Chooser<'a> {
-    standing: Standing,
+    standing: IngressStatus,
     snapshot: &'a Snapshot,
     options: &'a Options,
     /// The names of the selected services, by the ids of their apps.

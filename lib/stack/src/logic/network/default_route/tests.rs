@@ -24,18 +24,18 @@ fn sharing(id: &str) -> Value {
 }
 
 /// An admin's cluster without teams.
-fn plain(deployed: &Value) -> Standing {
+fn plain(deployed: &Value) -> IngressStatus {
     let ingress = IngressInfo { ports: vec![80, 443], ..IngressInfo::default() };
     let holders = labelled_holders(&snapshot(deployed.clone()));
-    Standing { ingress, holders, is_admin: true, may_edit_owner: true }
+    IngressStatus { ingress, holders, is_admin: true, may_edit_owner: true }
 }
 
 /// A cluster in which `/shop` is a team.
-fn team(holders: &[&str], is_admin: bool) -> Standing {
+fn team(holders: &[&str], is_admin: bool) -> IngressStatus {
     let ingress =
         IngressInfo { ports: vec![80, 443], has_teams: true, is_team: true, ..IngressInfo::default() };
     let holders = holders.iter().map(|path| Path::of(path)).collect();
-    Standing { ingress, holders, is_admin, may_edit_owner: true }
+    IngressStatus { ingress, holders, is_admin, may_edit_owner: true }
 }
 
 struct Chosen {
@@ -58,7 +58,7 @@ fn routes(stack: &Stack) -> String {
     routes.join(" ")
 }
 
-fn choose(files: Value, deployed: Value, standing: Standing, recreate: bool) -> Chosen {
+fn choose(files: Value, deployed: Value, standing: IngressStatus, recreate: bool) -> Chosen {
     let mut stack = stack(files);
     let snapshot = snapshot(deployed);
     let mut options = Options::default();
