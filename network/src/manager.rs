@@ -1,6 +1,7 @@
 //! The agent's handle of its networks: recovery, updates from the master, and the repairs in the background.
 //! [`crate::attach`] and [`crate::diagnostics`] add the methods for single containers.
 
+use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -200,50 +201,50 @@ impl NetworkManager {
 
     /// Applies the master's updates, and repairs the host's networks, until the agent exits: a firewall removes the rules
     /// of other programs when it is restarted.
-    pub async fn run(self) {
+    pub async fn run(self) -> Infallible {
         // Each loop runs by itself, so that a slow one doesn't delay the others.
         tokio::select! {
-            _ = self.repair_networks() => {}
-            _ = self.probe_peers() => {}
-            _ = self.apply_vips() => {}
-            _ = self.apply_services() => {}
-            () = self.0.isolation.follow(|| self.blocking(Networks::update_filters)) => {}
-            _ = self.clean_up_cni(), if self.0.cni.is_some() => {}
+            never = self.repair_networks() => never,
+            never = self.probe_peers() => never,
+            never = self.apply_vips() => never,
+            never = self.apply_services() => never,
+            never = self.0.isolation.follow(|| self.step(Networks::update_filters)) => never,
+            never = self.clean_up_cni(), if self.0.cni.is_some() => never,
         }
     }
 
-    async fn repair_networks(&self) -> Result<(), Error> {
+    async fn repair_networks(&self) -> Infallible {
         loop {
             tokio::select! {
                 () = sleep(REPAIR_INTERVAL) => {}
                 () = self.0.overlay.wait_for_repairs() => {}
             }
-            self.blocking(Networks::repair).await?;
+            self.step(Networks::repair).await;
             self.0.vips.request_repair();
             self.0.services.changes.notify_one();
         }
     }
 
-    async fn probe_peers(&self) -> Result<(), Error> {
+    async fn probe_peers(&self) -> Infallible {
         let mut round = None;
         loop {
             sleep(PROBE_INTERVAL).await;
-            round = self.blocking(move |networks| networks.overlay.probe(round)).await?;
+            round = self.step(move |networks| networks.overlay.probe(round)).await;
         }
     }
 
-    async fn apply_vips(&self) -> Result<(), Error> {
+    async fn apply_vips(&self) -> Infallible {
         loop {
             self.0.vips.wait_for_changes().await;
-            self.blocking(|networks| networks.vips.maintain(&networks.connections.cni_ports())).await?;
+            self.step(|networks| networks.vips.maintain(&networks.connections.cni_ports())).await;
             sleep(VIP_BATCH_PAUSE).await;
         }
     }
 
     /// Maintains the services on each change, and whenever the deadline that the last run returned has passed.
-    async fn apply_services(&self) -> Result<(), Error> {
+    async fn apply_services(&self) -> Infallible {
         loop {
-            let due = self.blocking(|networks| networks.services.maintain(networks)).await?;
+            let due = self.step(|networks| networks.services.maintain(networks)).await;
             let changed = self.0.services.changes.notified();
             match due {
                 Some(due) => _ = tokio::time::timeout_at(due.into(), changed).await,
@@ -252,11 +253,17 @@ impl NetworkManager {
         }
     }
 
-    async fn clean_up_cni(&self) -> Result<(), Error> {
+    async fn clean_up_cni(&self) -> Infallible {
         loop {
             sleep(REPAIR_INTERVAL).await;
-            self.blocking(|networks| networks.cni.iter().for_each(CniNetworks::clean_up)).await?;
+            self.step(|networks| networks.cni.iter().for_each(CniNetworks::clean_up)).await;
         }
+    }
+
+    /// Runs a step of one of the loops on a thread that may block.
+    async fn step<T: Send + 'static>(&self, work: impl FnOnce(&Networks) -> T + Send + 'static) -> T {
+        let networks = self.0.clone();
+        background::run_blocking(move || work(&networks)).await
     }
 
     /// Removes from the host what no container needs, because the agent exits. Blocks.

@@ -22,7 +22,7 @@ pub fn client(tls: Option<&TlsSettings>) -> Option<HttpClient> {
     match tls.cloned().map(ClientTls::load).transpose() {
         Ok(tls) => {
             let client = HttpClient::secured(tls, None);
-            background::spawn(client.follow_files());
+            background::Loops::start_detached("certificate reload", client.follow_files());
             Some(client)
         }
         Err(error) => {

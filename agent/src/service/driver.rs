@@ -1,12 +1,11 @@
 //! The event loop: the only place that changes the state. It applies events, and executes their effects in order.
 
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::mpsc as blocking;
+use std::sync::{Arc, mpsc as blocking};
 use std::time::Duration;
 
 use api::stored_logs::LogQuery;
-use background::{JoinHandle, spawn_blocking};
+use background::{JoinHandle, Loops, spawn_blocking};
 use model::{AgentId, ContainerId};
 use serving::clock;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -15,7 +14,6 @@ use super::checkpoint::CheckpointCommand;
 use super::collector::Job;
 use super::executors::{CallRefusal, ExecutorCall, ExecutorStreams};
 use super::master_link::LinkCommand;
-use super::port::Background;
 use super::waiters::Waiters;
 use crate::AgentError;
 use crate::containerizer::{Containerizer, EventSink, KillRequest};
@@ -141,7 +139,7 @@ pub(crate) struct EventLoop {
     /// The collector's queue of runs to delete.
     pub(crate) garbage: mpsc::UnboundedSender<Job>,
     /// The collector, and the measurement of disk usage if it is enabled.
-    pub(crate) disk_tasks: Vec<Background>,
+    pub(crate) disk_loops: Loops,
     /// The last epoch of a master that was logged.
     pub(crate) last_epoch: u64,
     pub(crate) waiters: Waiters,
@@ -365,7 +363,7 @@ impl EventLoop {
             }
         }
 
-        drop(self.disk_tasks);
+        drop(self.disk_loops);
         drop(self.link);
         if let Err(error) = self.link_task.await {
             tracing::debug!("the link task failed: {error}");

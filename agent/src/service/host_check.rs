@@ -2,19 +2,19 @@
 //!
 //! It runs in the background from the agent's start. What fails is tried again, so a problem clears once it is fixed.
 
+use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use atomic_file::{AtomicFile, Durability};
-use background::spawn_blocking;
+use background::{Loops, run_blocking, spawn_blocking};
 use model::error_chain;
 use model::problems::{Problem, ProblemKind, Subject};
 use network::{NetworkCheck, NetworkManager};
 use runtime::{ContainerId, ContainerSpec, Controller, LaunchError, Runtime, Stdin};
 use tokio::sync::watch;
 
-use super::port::Background;
 use super::{Paths, isolate};
 use crate::TASK_PORTS;
 use crate::config::Config;
@@ -43,7 +43,7 @@ pub(super) fn either_refusal(
 ) -> watch::Receiver<Refusal> {
     let Some(mut second) = second else { return first };
     let (combined, receiver) = watch::channel(first.borrow().clone().or_else(|| second.borrow().clone()));
-    background::spawn(async move {
+    Loops::start_detached("readiness reports", async move {
         loop {
             tokio::select! {
                 Ok(()) = first.changed() => {}
@@ -94,9 +94,11 @@ impl HostCheck {
     pub(super) fn start(
         self,
         disk_refusal: watch::Receiver<Refusal>,
-    ) -> (watch::Receiver<Refusal>, Background) {
+        loops: &mut Loops,
+    ) -> watch::Receiver<Refusal> {
         let (sender, refusal) = watch::channel(None);
-        (refusal, Background::spawn(self.repeat(sender, disk_refusal)))
+        loops.start("host check", self.repeat(sender, disk_refusal));
+        refusal
     }
 
     /// Runs the checks every [`CHECK_INTERVAL`] on a blocking thread, until the agent stops.
@@ -104,18 +106,17 @@ impl HostCheck {
         self,
         refusal: watch::Sender<Refusal>,
         disk_refusal: watch::Receiver<Refusal>,
-    ) -> impl Future<Output = ()> {
+    ) -> impl Future<Output = Infallible> {
         let mut check = Box::new(self);
         async move {
             loop {
                 let refusal = refusal.clone();
                 let has_space = disk_refusal.borrow().is_none();
-                let checked = spawn_blocking(move || {
+                let checked = run_blocking(move || {
                     check.run(&refusal, has_space);
                     check
                 });
-                let Ok(returned_check) = checked.await else { return };
-                check = returned_check;
+                check = checked.await;
                 tokio::time::sleep(CHECK_INTERVAL).await;
             }
         }

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use background::{JoinSet, Loops};
 use security::{AuthHeader, ClientTls, GuardError, RequestGuard, ServerTls};
 use serving::address;
 use serving::server::{self, ServerLimits};
@@ -22,12 +23,12 @@ pub(super) struct OpenedApi {
     /// Options of the link to the master, through which the API is served, too.
     pub(super) link_options: ConnectOptions,
     /// Watch certificates and credentials, and serve executors in containers.
-    pub(super) helpers: Vec<Background>,
+    pub(super) helpers: Loops,
 }
 
 /// The task that serves the agent's port. Dropping it stops the server at once.
 pub(super) struct HttpServer {
-    task: Background,
+    task: JoinSet<()>,
     stop: oneshot::Sender<()>,
 }
 
@@ -35,22 +36,7 @@ impl HttpServer {
     /// Signals the server to stop, by dropping the sender, and waits for its task.
     pub(super) async fn stop(mut self) {
         drop(self.stop);
-        let _ = (&mut self.task.0).await;
-    }
-}
-
-/// A task that is aborted when this is dropped.
-pub(crate) struct Background(background::JoinHandle<()>);
-
-impl Background {
-    pub(super) fn spawn(task: impl Future<Output = ()> + Send + 'static) -> Background {
-        Background(background::spawn(task))
-    }
-}
-
-impl Drop for Background {
-    fn drop(&mut self) {
-        self.0.abort();
+        self.task.join_next().await;
     }
 }
 
@@ -85,19 +71,19 @@ pub(super) fn open_api(
 
     let network = context.containers.network().cloned();
     let access = context.executor_access.clone();
-    helpers.push(Background::spawn(context.policy.save_changes()));
+    helpers.start_finite("copy of the grants", context.policy.save_changes());
     let api = Arc::new(Api::new(config, about, context, guard)?);
-    helpers.push(Background::spawn(api.clone().reconnect_drivers()));
-    helpers.push(Background::spawn(api.clone().record_usage()));
+    helpers.start_finite("executor drivers", api.clone().reconnect_drivers());
+    helpers.start("usage history", api.clone().record_usage());
     link_options.tunnels = Some(Tunnels::new(api.clone()));
 
     if let Some(network) = network {
         if config.ip.is_loopback() {
             let serving = serve_containers(api.clone(), tls.clone(), config.port, network.gateway());
-            helpers.push(Background::spawn(serving));
+            helpers.start_finite("executor API", serving);
         }
         let serving = serve_sockets(api.clone(), access, tls.clone(), network.executor_sockets());
-        helpers.push(Background::spawn(serving));
+        helpers.start_finite("executor API", serving);
     }
 
     Ok(OpenedApi { server: serve(listener, tls, api), link_options, helpers })
@@ -111,7 +97,8 @@ fn serve(listener: TcpListener, tls: Option<ServerTls>, api: Arc<Api>) -> HttpSe
     };
     let (stop, stopped) = oneshot::channel();
     let stopped = async { drop(stopped.await) };
-    let task = Background::spawn(server::serve(listener, tls, ServerLimits::default(), handler, stopped));
+    let mut task = JoinSet::new();
+    task.spawn(server::serve(listener, tls, ServerLimits::default(), handler, stopped));
     HttpServer { task, stop }
 }
 
@@ -135,16 +122,17 @@ fn link_options(config: &Config) -> Result<ConnectOptions, AgentError> {
 }
 
 /// Reloads certificates and credentials when their files change.
-fn watch_files(
-    guard: &RequestGuard,
-    server_tls: Option<&ServerTls>,
-    link_options: &ConnectOptions,
-) -> Vec<Background> {
-    let server_tls = server_tls.map(|tls| Background::spawn(tls.watch_files()));
-    let link = link_options.tls.as_ref().map(|tls| Background::spawn(tls.watch_files()));
-    let credentials = link_options.auth_header.as_ref().map(|header| Background::spawn(header.watch_files()));
-    [Some(Background::spawn(guard.watch_files())), server_tls, link, credentials]
-        .into_iter()
-        .flatten()
-        .collect()
+fn watch_files(guard: &RequestGuard, server_tls: Option<&ServerTls>, link_options: &ConnectOptions) -> Loops {
+    let mut loops = Loops::default();
+    loops.start_finite("credential reload", guard.watch_files());
+    if let Some(header) = &link_options.auth_header {
+        loops.start_finite("credential reload", header.watch_files());
+    }
+    if let Some(tls) = server_tls {
+        loops.start_finite("certificate reload", tls.watch_files());
+    }
+    if let Some(tls) = &link_options.tls {
+        loops.start_finite("certificate reload", tls.watch_files());
+    }
+    loops
 }

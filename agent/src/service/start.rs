@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use background::spawn_blocking;
+use background::{Loops, spawn_blocking};
 use coordination::LeaderDetector;
 use futures_util::future::BoxFuture;
 use images::{DockerConfig, ImagePolicy, ImageStore, StoreConfig};
@@ -26,21 +26,19 @@ use super::disk::{
 };
 use super::driver::{EventLoop, EventSources, Handle, Input};
 use super::executors::{ExecutorAccess, ExecutorStreams, ExecutorTokens};
-use super::gpus;
 use super::grants::AgentPolicy;
-use super::host;
 use super::host_check::{HostCheck, either_refusal};
 use super::image_sharing::ImageSharing;
-use super::isolate;
 use super::master_link::{ConnectOptions, MasterLink};
 use super::paths::Paths;
-use super::port::{Background, HttpServer, OpenedApi, listen, open_api};
+use super::port::{HttpServer, OpenedApi, listen, open_api};
 use super::random::random;
 use super::root_dirs::RootDir;
 use super::sessions::Sessions;
 use super::transfers::Transfers;
 use super::trash::Trash;
 use super::waiters::Waiters;
+use super::{gpus, host, isolate};
 use crate::api::ServerInfo;
 use crate::config::{Config, Recover};
 use crate::containerizer::{Containerizer, EventSink, ImageCache};
@@ -130,17 +128,20 @@ pub(crate) fn start(
             HostCheck::new(&config, containers.runtime(), containers.network()).map(Box::new);
 
         // These tasks stop with the agent, before the locks on its directories are released.
-        let mut tasks = vec![Background::spawn(containers.clone().maintain_root_cgroup())];
-        tasks.push(Background::spawn(containers.clone().maintain_oom_scores()));
-        tasks.push(Background::spawn(images.watch_inventory()));
-        tasks.extend(containers.network().map(|network| Background::spawn(network.clone().run())));
-        tasks.extend(
-            config.images.collection.clone().map(|gc| Background::spawn(images.clone().collect_garbage(gc))),
-        );
+        let mut loops = Loops::default();
+        loops.start("root cgroup upkeep", containers.clone().maintain_root_cgroup());
+        loops.start_finite("OOM scores", containers.clone().maintain_oom_scores());
+        loops.start_finite("image inventory", images.watch_inventory());
+        if let Some(network) = containers.network() {
+            loops.start("container networks", network.clone().run());
+        }
+        if let Some(collection) = config.images.collection.clone() {
+            loops.start("image collection", images.clone().collect_garbage(collection));
+        }
 
         let store = FileStore::new(paths, strictness, boot_id);
         let parts = Parts { containers: Arc::new(containers), images, store: Box::new(store) };
-        begin(config, detector, parts, frontend, Box::new((tasks, runtime_dir, work_dir))).await
+        begin(config, detector, parts, frontend, Box::new((loops, runtime_dir, work_dir))).await
     })
 }
 
@@ -167,24 +168,25 @@ pub async fn start_with(
 }
 
 /// Starts the tasks that guard the disks, measure single tasks, and look for missing volumes.
-/// Also returns a receiver with the failure of a volume's disk, if any. Tests have no `prepuller`, and get fewer tasks.
+/// Returns a receiver with the failure of a volume's disk, if any. Tests have no `prepuller`, and get fewer tasks.
 fn watch_disk_usage(
     config: &Config,
     prepuller: Option<&Prepuller>,
     context: AgentContext,
-) -> (Vec<Background>, watch::Receiver<Option<String>>) {
-    let guard = prepuller.map(|puller| Background::spawn(puller.disk_guard().run(context.clone())));
-    let volumes = prepuller.map(|_| Background::spawn(watch_persistent_volumes(context.clone())));
+    loops: &mut Loops,
+) -> watch::Receiver<Option<String>> {
     let (sender, failure) = watch::channel(None);
-    let probe = prepuller
-        .map(|puller| Background::spawn(probe_volumes(context.clone(), puller.disk_guard(), sender)));
-    let quota = config.disk_quota;
-    let tasks = quota.measured.then(|| Background::spawn(DiskWatch { quota, context }.run()));
-    (guard.into_iter().chain(volumes).chain(probe).chain(tasks).collect(), failure)
-}
+    if let Some(puller) = prepuller {
+        loops.start("disk guard", puller.disk_guard().run(context.clone()));
+        loops.start("persistent volume check", watch_persistent_volumes(context.clone()));
+        loops.start("volume probe", probe_volumes(context.clone(), puller.disk_guard(), sender));
+    }
 
-fn sweep_trash(config: &Config, paths: &Paths) -> Background {
-    Background::spawn(Trash::new(paths).run(config.volume_trash_retention, config.min_free_disk))
+    let quota = config.disk_quota;
+    if quota.measured {
+        loops.start("disk quota", DiskWatch { quota, context }.run());
+    }
+    failure
 }
 
 /// Serves the API, recovers the earlier state, and spawns the event loop with its background tasks.
@@ -230,7 +232,8 @@ async fn begin(
 
     let about = ServerInfo::new(&config, started, since, recovery_out);
     // Started before the recovery: Mesos responds with 503 meanwhile.
-    let OpenedApi { server, link_options, helpers } = open_api(&config, listener, about, context.clone())?;
+    let OpenedApi { server, link_options, mut helpers } =
+        open_api(&config, listener, about, context.clone())?;
 
     let (parts, recovered) = recover(parts, paths.clone(), config.is_in_server).await?;
     if config.recover == Recover::Cleanup {
@@ -247,25 +250,35 @@ async fn begin(
     let (shut_down, shut_down_out) = mpsc::channel(1);
     let (stop, stop_out) = oneshot::channel();
 
-    let (volumes, volume_watch) =
-        super::named_volumes::NamedVolumes::new(&paths).watch(context.reader.clone());
+    let volumes = super::named_volumes::NamedVolumes::new(&paths).watch(context.reader.clone(), &mut helpers);
     let (garbage, garbage_out) = mpsc::unbounded_channel();
     let collector = Collector { reader: context.reader.clone(), jobs: garbage.clone() };
     let relief = prepuller
         .as_ref()
         .map(|pulls| Reclaimer::start(&config, collector, pulls.provisioner(), context.policy.now().grants));
-    let (disk_watches, failure) = watch_disk_usage(&config, prepuller.as_deref(), context);
-    let (problem, space_watch) =
-        watch_free_space(&config, failure, relief, prepuller.as_deref().map(Prepuller::disk_guard));
-    let (failed_write, write_probe) = probe_work_dir(&config);
+    let mut disk_loops = Loops::default();
+    let failure = watch_disk_usage(&config, prepuller.as_deref(), context, &mut disk_loops);
+    let problem = watch_free_space(
+        &config,
+        failure,
+        relief,
+        prepuller.as_deref().map(Prepuller::disk_guard),
+        &mut helpers,
+    );
+    let failed_write = probe_work_dir(&config, &mut disk_loops);
     let problem = either_refusal(problem, Some(failed_write));
 
-    let sharing = image_sharing.map(|sharing| Background::spawn(sharing.run(problem.clone())));
-    let (refusal, host_check) = host_check.map(|check| check.start(problem.clone())).unzip();
-    let trash = sweep_trash(&config, &paths);
+    if let Some(sharing) = image_sharing {
+        helpers.start("image sharing", sharing.run(problem.clone()));
+    }
+    let refusal = host_check.map(|check| check.start(problem.clone(), &mut helpers));
+    helpers.start("trash", Trash::new(&paths).run(config.volume_trash_retention, config.min_free_disk));
 
     let (disk, disk_thread) = start_checkpoints(parts.store, inputs)?;
-    let collector = Background::spawn(collector::run(garbage_out, paths, disk.clone(), reports.clone()));
+    disk_loops.start_finite(
+        "sandbox collection",
+        collector::run(garbage_out, paths, disk.clone(), reports.clone()),
+    );
 
     let (link_events, link_out) = mpsc::channel(MAX_QUEUED);
     let (link, commands) = mpsc::unbounded_channel();
@@ -288,7 +301,7 @@ async fn begin(
         work_dir: config.work_dir,
         disk_watch_interval: config.disk_watch_interval,
         garbage,
-        disk_tasks: disk_watches.into_iter().chain([collector, write_probe]).collect(),
+        disk_loops,
         last_epoch: 0,
         waiters: Waiters::default(),
     };
@@ -305,7 +318,7 @@ async fn begin(
     };
 
     tracing::info!(%address, "the agent is listening");
-    let kept_alive = Box::new((space_watch, host_check, sharing, trash, volume_watch, helpers, kept_alive));
+    let kept_alive = Box::new((helpers, kept_alive));
     let task = background::spawn(live(driver, recovered, event_sources, server, kept_alive));
     Ok(Running { address, agent_id, registered, gone, shut_down, stop: Some(stop), task })
 }

@@ -77,10 +77,12 @@ pub(crate) async fn lead<S: Service>(
     mut stop: oneshot::Receiver<()>,
 ) -> Result<(), SchedulerError> {
     // Reloads certificates, credentials and grants when they change, until this function returns.
-    let mut files = JoinSet::new();
-    files.spawn(context.client.follow_files());
-    let mut grants = JoinSet::new();
-    grants.spawn(context.grants.clone().follow(context.client.clone(), context.detector.leader()));
+    let mut loops = background::Loops::default();
+    loops.start_finite("certificate reload", context.client.follow_files());
+    loops.start(
+        "copy of the grants",
+        context.grants.clone().follow(context.client.clone(), context.detector.leader()),
+    );
 
     let result = loop {
         let mut leadership = context.contender.contend(context.candidate.clone());

@@ -40,7 +40,7 @@ pub struct SchedulerProcess {
     cluster_ends: EndOfCluster,
     stop: oneshot::Sender<()>,
     leading: JoinSet<Result<(), SchedulerError>>,
-    _probing: JoinSet<()>,
+    _probing: background::Loops,
 }
 
 impl fmt::Debug for SchedulerProcess {
@@ -64,8 +64,8 @@ impl SchedulerProcess {
 
         let master = MasterClient { client: config.client.clone(), leader: detector.leader() };
         let probe = Arc::new(MasterProbe::default());
-        let mut probing = JoinSet::new();
-        probing.spawn(probe.clone().run(master.clone()));
+        let mut probing = background::Loops::default();
+        probing.start_finite("master probe", probe.clone().run(master.clone()));
 
         let requires_authentication = config.http.guard.protects(config.http.realm);
         let via =

@@ -3,11 +3,14 @@
 //! tokio generates its task machinery again for each future, output and scheduler, in each crate that spawns: about 5 kB
 //! of code per copy. Here the future and its output are boxed, so the program has a single task type. That costs an
 //! allocation per task, and another one for an output other than `()`.
+//!
+//! Permanent tasks are started through [`Loops`].
 
 #![forbid(unsafe_code)]
 
 mod erased;
 mod join_set;
+mod loops;
 mod runtime;
 
 use std::marker::PhantomData;
@@ -18,6 +21,7 @@ pub use tokio::task::{AbortHandle, JoinError};
 
 use erased::{AnyFuture, AnyOutput};
 pub use join_set::JoinSet;
+pub use loops::{Loops, ended_loops, run_blocking};
 pub use runtime::build_runtime;
 
 /// Runs a future on the current runtime. It continues if the handle is dropped.

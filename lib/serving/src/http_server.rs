@@ -157,7 +157,7 @@ pub struct HttpServer {
     address: SocketAddr,
     end: oneshot::Sender<()>,
     server: JoinSet<()>,
-    _watched_files: JoinSet<()>,
+    _watched_files: background::Loops,
 }
 
 impl HttpServer {
@@ -186,9 +186,10 @@ impl HttpServer {
         let listener = server::listen(settings.ip, settings.port).map_err(listen_error)?;
         let address = listener.local_addr().map_err(listen_error)?;
 
-        let mut watched_files = JoinSet::new();
-        watched_files.spawn(guard.watch_files());
-        watched_files.spawn(await_optional(tls.as_ref().map(ServerTls::watch_files)));
+        let mut watched_files = background::Loops::default();
+        watched_files.start_finite("credential reload", guard.watch_files());
+        watched_files
+            .start_finite("certificate reload", await_optional(tls.as_ref().map(ServerTls::watch_files)));
 
         let app = Arc::new(App {
             router: router.layer(DefaultBodyLimit::max(settings.largest_body)),

@@ -53,7 +53,19 @@ fn store_source(store: &str) -> String {
 
 /// The problems of all sources.
 pub fn current() -> ProblemList {
-    BY_SOURCE.lock().unwrap_or_else(PoisonError::into_inner).values().flatten().cloned().collect()
+    locking::lock(&BY_SOURCE).values().flatten().cloned().chain(ended_loops()).collect()
+}
+
+/// A problem for each permanent task of this process that has crashed.
+pub fn ended_loops() -> impl Iterator<Item = Problem> {
+    background::ended_loops().into_iter().map(|name| {
+        Problem::critical(
+            ProblemKind::LoopEnded,
+            Subject::new("background task", name),
+            "it has crashed, and its work is no longer done",
+            "restart tepui on that host, and report the panic in its log as a bug",
+        )
+    })
 }
 
 /// The problems whose kind and subject are not among `others`. Causes may contain numbers that keep changing.

@@ -2,6 +2,7 @@
 //! time on each agent. A new leader finds the same ones due, and so joins the jobs that still run.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
@@ -51,7 +52,7 @@ impl Surveys {
 }
 
 /// Starts the work that is due at each [`INTERVAL`] while this master leads, and publishes the target. Never returns.
-pub(super) async fn run(transfers: Transfers, target: watch::Sender<Option<ClusterTarget>>) {
+pub(super) async fn run(transfers: Transfers, target: watch::Sender<Option<ClusterTarget>>) -> Infallible {
     let mut running: JoinSet<Vec<String>> = JoinSet::new();
     // The agents with a job, and the repositories under maintenance.
     let mut busy = BTreeSet::new();

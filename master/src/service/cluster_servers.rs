@@ -1,6 +1,7 @@
 //! Reports the addresses of masters and ZooKeeper servers, and the ports of gateways, for network isolation.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,14 +57,14 @@ impl Drop for Announcement {
     }
 }
 
-/// Reports the servers in `tepui server`, or as long as a policy isolates containers; never returns. `session` is the
+/// Reports the servers in `tepui server`, or as long as a policy isolates containers. `session` is the
 /// term's ZooKeeper session.
 pub(super) async fn report(
     about: Arc<ServerInfo>,
     handle: Handle,
     gateways: Gateways,
     session: Option<Session>,
-) {
+) -> Infallible {
     let mut policy = handle.policy().subscribe();
     let mut ingress = gateways.0.subscribe();
     let mut reported = None;

@@ -182,15 +182,19 @@ async fn run_term(
 
     event_loop.elected(contents);
     context.leading.send_replace(true);
-    let reporter = background::spawn(cluster_servers::report(
-        context.about.clone(),
-        context.handle.clone(),
-        context.gateways.clone(),
-        term.session.clone(),
-    ));
+    let mut loops = background::Loops::default();
+    loops.start(
+        "server list",
+        cluster_servers::report(
+            context.about.clone(),
+            context.handle.clone(),
+            context.gateways.clone(),
+            term.session.clone(),
+        ),
+    );
     let end = event_loop.run(leadership, stop).await;
 
-    reporter.abort();
+    drop(loops);
     context.leading.send_replace(false);
     context.handle.set_epoch(0);
     let lost = matches!(end, TermEnd::Lost(_));

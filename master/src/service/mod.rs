@@ -44,7 +44,7 @@ mod whitelist_watch;
 
 use std::sync::Arc;
 
-use background::JoinSet;
+use background::{JoinSet, Loops};
 use futures_util::future::BoxFuture;
 use model::MasterId;
 use model::random::{uuid_text, uuid_v4};
@@ -110,19 +110,17 @@ pub fn start(
         let leader = coordination.leader();
         let agents = AgentAuthenticator::of(config, guard.clone())?;
 
-        // Dropping the set aborts its tasks.
-        let mut background_tasks = JoinSet::new();
-        background_tasks.spawn(agents.watch_files());
-        background_tasks.spawn(agents.watch_links(tls.clone(), &handle));
+        let mut loops = Loops::default();
+        loops.start_finite("credential reload", agents.watch_files());
+        loops.start_finite("agent revocation", agents.watch_links(tls.clone(), &handle));
         let links =
             links::LinkServer::new(handle.clone(), agents, about.clone(), is_leading.clone(), leader.clone());
-        background_tasks.spawn(guard.watch_files());
-        background_tasks.spawn(standby_secrets::watch_key(
-            about.clone(),
-            is_leading.clone(),
-            handle.service_metrics().clone(),
-        ));
-        background_tasks.spawn(await_optional(tls.as_ref().map(ServerTls::watch_files)));
+        loops.start_finite("credential reload", guard.watch_files());
+        loops.start_finite(
+            "secrets key check",
+            standby_secrets::watch_key(about.clone(), is_leading.clone(), handle.service_metrics().clone()),
+        );
+        loops.start_finite("certificate reload", await_optional(tls.as_ref().map(ServerTls::watch_files)));
 
         let api = Arc::new(Api::new(
             about.clone(),
@@ -133,15 +131,15 @@ pub fn start(
             guard,
         )?);
         let drivers = Arc::new(Drivers::load(api.clone())?);
-        background_tasks.spawn(drivers.watch_files());
+        loops.start_finite("credential reload", drivers.watch_files());
 
         let transfers = Transfers { handle: handle.clone(), tunnels: api.tunnels.clone() };
-        background_tasks.spawn(operations::run(transfers.clone(), api.operations.clone()));
-        background_tasks.spawn(backup_timer::run(transfers, config.backup_target.clone()));
+        loops.start("volume operations", operations::run(transfers.clone(), api.operations.clone()));
+        loops.start("backup timer", backup_timer::run(transfers, config.backup_target.clone()));
         if let Some(file) = &config.whitelist {
-            background_tasks.spawn(whitelist_watch::run(file.clone(), handle.clone()));
+            loops.start("whitelist reload", whitelist_watch::run(file.clone(), handle.clone()));
         }
-        background_tasks.spawn(older_volumes::run(handle.clone(), api.tunnels.clone()));
+        loops.start("volume survey", older_volumes::run(handle.clone(), api.tunnels.clone()));
 
         let (stop, stopped) = oneshot::channel();
         let service_metrics = handle.service_metrics().clone();
@@ -156,8 +154,8 @@ pub fn start(
             leading,
         };
         let task = background::spawn(async move {
-            // Moved here, so that the background tasks are aborted when this task finishes.
-            let _background_tasks = background_tasks;
+            // Moved here, so that the loops stop when this task finishes.
+            let _loops = loops;
             let tunnels = api.tunnels.server();
             let serving = Server { api, drivers, links, tunnels };
             Box::pin(supervise(context, sources, listener, tls, serving, stopped)).await

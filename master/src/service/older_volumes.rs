@@ -1,6 +1,7 @@
 //! Asks older agents for their named volumes, since they don't report them. So the records are complete during an
 //! upgrade, whichever hosts come first.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
@@ -33,7 +34,7 @@ struct Row {
 }
 
 /// Polls while this master leads. Never returns.
-pub(super) async fn run(handle: Handle, tunnels: Tunnels) {
+pub(super) async fn run(handle: Handle, tunnels: Tunnels) -> Infallible {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let agents = if handle.epoch().is_some() { silent_agents(&handle).await } else { Vec::new() };

@@ -2,6 +2,7 @@
 //! passes through this master, since agents accept no connections from each other for it.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -59,7 +60,7 @@ struct TrashEntry {
 }
 
 /// Spawns a driver for each running operation while this master leads. Never returns.
-pub(super) async fn run(transfers: Transfers, board: OperationBoard) {
+pub(super) async fn run(transfers: Transfers, board: OperationBoard) -> Infallible {
     let mut drivers: JoinSet<()> = JoinSet::new();
     let mut driven: BTreeMap<String, AbortHandle> = BTreeMap::new();
     loop {

@@ -15,7 +15,7 @@ pub struct Wakeups {
 impl Wakeups {
     pub fn start() -> Wakeups {
         let (batches, mut received) = mpsc::unbounded_channel::<Vec<Waker>>();
-        background::spawn(async move {
+        background::Loops::start_detached("stream wake-ups", async move {
             while let Some(batch) = received.recv().await {
                 batch.into_iter().for_each(Waker::wake);
             }

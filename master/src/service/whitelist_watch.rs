@@ -1,5 +1,6 @@
 //! Reports changes of the `--whitelist` file to the event loop.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,13 +12,13 @@ use crate::logic::Event;
 const INTERVAL: Duration = Duration::from_secs(5);
 
 /// Reads the file for as long as the master runs. A standby does too, so that it begins its term with the current list.
-pub(super) async fn run(file: Arc<WhitelistFile>, handle: Handle) {
+pub(super) async fn run(file: Arc<WhitelistFile>, handle: Handle) -> Infallible {
     let mut last_error = None;
     loop {
         tokio::time::sleep(INTERVAL).await;
         let before = file.last();
         let reader = file.clone();
-        let Ok(result) = background::spawn_blocking(move || reader.refresh()).await else { return };
+        let result = background::run_blocking(move || reader.refresh()).await;
 
         let error = result.err();
         if let Some(why) = &error

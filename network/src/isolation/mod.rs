@@ -12,10 +12,12 @@ mod rules;
 pub(crate) mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use cluster::ClusterAddresses;
 use locking::lock;
 use model::ContainerId;
 use model::networks::MAX_HOST_ADDRESSES;
@@ -31,7 +33,7 @@ use crate::dns::{self, DNS_PORT};
 use crate::error::Error;
 use crate::ports::{Protocol, TransportAddress};
 use crate::records::RecordDir;
-use cluster::ClusterAddresses;
+
 pub(crate) use rules::interface_key;
 pub(crate) use table::{IsolationRules, IsolationTable};
 
@@ -332,11 +334,12 @@ impl Isolation {
     }
 
     /// Calls `apply` now, and after each change of a policy or message of the master, until it fails.
-    pub(crate) async fn follow<F: Future<Output = Result<(), Error>>>(&self, apply: impl Fn() -> F) {
+    pub(crate) async fn follow<F: Future<Output = ()>>(&self, apply: impl Fn() -> F) -> Infallible {
         let mut changes = self.changes.subscribe();
         let mut policy = self.policy.clone();
         policy.mark_unchanged();
-        while apply().await.is_ok() {
+        loop {
+            apply().await;
             tokio::select! {
                 _ = changes.changed() => {}
                 Ok(()) = policy.changed() => {}

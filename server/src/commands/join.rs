@@ -70,11 +70,10 @@ pub fn agent_config(
 
     let mut config = agent::Config::from_flags(values)?;
     config.networks.servers.set(cluster_services(&view.borrow()));
-    background::spawn(follow_servers(
-        config.networks.servers.clone(),
-        view.clone(),
-        membership.external.clone(),
-    ));
+    background::Loops::start_detached(
+        "server list",
+        follow_servers(config.networks.servers.clone(), view.clone(), membership.external.clone()),
+    );
     config.has_host_id = true;
     config.is_rehearsal = membership.view.is_rehearsal();
     config.networks.blocks_egress = membership.view.blocks_egress();
@@ -86,7 +85,10 @@ pub fn agent_config(
         let master = master.leader();
         config.networks.splits_dns = true;
         config.networks.dns.set(dns_servers(&view.borrow(), master.borrow().as_ref()));
-        background::spawn(follow_dns(config.networks.dns.clone(), view, master));
+        background::Loops::start_detached(
+            "DNS server list",
+            follow_dns(config.networks.dns.clone(), view, master),
+        );
     }
     Ok(config)
 }
@@ -135,7 +137,7 @@ async fn follow_servers(
 /// Follows the addresses of the cluster's servers.
 pub fn server_addresses(mut view: watch::Receiver<ClusterView>) -> watch::Receiver<Vec<IpAddr>> {
     let (sender, receiver) = watch::channel(view.borrow().addresses());
-    background::spawn(async move {
+    background::Loops::start_detached("server list", async move {
         while view.changed().await.is_ok() {
             sender.send_replace(view.borrow().addresses());
         }

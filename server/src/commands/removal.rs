@@ -1,5 +1,6 @@
 //! The two sides of a host's removal: that host stops its tasks and says so, and until then the servers drop its traffic.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,7 +37,7 @@ pub async fn stop_tasks(config: agent::Config, membership: Option<&Membership>) 
 }
 
 /// Keeps this server's ingress away from removed hosts. An agent gets the same list on its link. Never returns.
-pub async fn keep_fence(handle: Handle, has_agent: bool) {
+pub async fn keep_fence(handle: Handle, has_agent: bool) -> Infallible {
     let table = Arc::new(FenceTable::default());
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -4,13 +4,12 @@
 //! the member behind it is replaced, so clients need no restart. Connections of other processes are refused, because
 //! they would use this host's certificate.
 
-use std::fs;
-use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
+use std::{fs, io};
 
-use background::{JoinSet, spawn_blocking};
+use background::{JoinSet, Loops, spawn_blocking};
 use coordination::HostPort;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
@@ -26,7 +25,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub struct Tunnel {
     address: SocketAddr,
-    _task: JoinSet<()>,
+    _task: Loops,
 }
 
 impl Tunnel {
@@ -39,8 +38,8 @@ impl Tunnel {
         listener.set_nonblocking(true)?;
         let listener = TcpListener::from_std(listener)?;
         let address = listener.local_addr()?;
-        let mut task = JoinSet::new();
-        task.spawn(async move {
+        let mut task = Loops::default();
+        task.start("ZooKeeper tunnel", async move {
             loop {
                 let Ok((client, peer)) = listener.accept().await else {
                     sleep(ACCEPT_PAUSE).await;

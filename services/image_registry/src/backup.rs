@@ -2,6 +2,7 @@
 //! server with the leading master knows the target; the others get restored blobs from that one.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
@@ -81,7 +82,7 @@ impl Registry {
         cluster_id: String,
         targets: watch::Receiver<Option<ClusterTarget>>,
         restic: Restic,
-    ) {
+    ) -> Infallible {
         let mut current: Option<Backups> = None;
         loop {
             tokio::time::sleep(INTERVAL).await;

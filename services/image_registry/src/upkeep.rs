@@ -1,6 +1,7 @@
 //! The background work of each server: catches up with the others, reports missing images, and collects unused ones.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -36,8 +37,8 @@ pub(crate) struct Gap {
 }
 
 impl Registry {
-    /// Runs the background rounds: syncs the catalog, fetches missing blobs, collects garbage, checks quotas. Never returns.
-    pub async fn keep(self: Arc<Self>) {
+    /// Runs the background rounds: syncs the catalog, fetches missing blobs, collects garbage, checks quotas.
+    pub async fn keep(self: Arc<Self>) -> Infallible {
         let mut catching_up = JoinSet::new();
         catching_up.spawn(self.clone().catch_up());
 
@@ -49,8 +50,11 @@ impl Registry {
 
         let mut rounds = tokio::time::interval(INTERVAL);
         rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        for round in 0_u64.. {
+        let mut next_round = 0_u64;
+        loop {
             rounds.tick().await;
+            let round = next_round;
+            next_round += 1;
             if let Err(error) = self.store_uptime(&mut pause).await {
                 tracing::warn!("failed to store the uptime of the image registry: {error}");
             }

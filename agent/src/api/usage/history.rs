@@ -3,6 +3,8 @@
 //! The samples are only in memory: at most 4 KB for each running or completed executor that the agent lists.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::convert::Infallible;
+use std::future::pending;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -124,7 +126,7 @@ fn sample(api: &Api, measurements: &[Measured]) -> f64 {
 impl Api {
     /// Samples all executors at each step, and at once after a kill for the host's memory. Forgets those that are no
     /// longer listed or exited an hour ago.
-    pub(crate) async fn record_usage(self: Arc<Self>) {
+    pub(crate) async fn record_usage(self: Arc<Self>) -> Infallible {
         let mut shortages = ShortageWatch::new(&self);
         // The first sample follows the recovery, and tells earlier OOM kills from new ones.
         let mut pause = Duration::ZERO;
@@ -132,7 +134,7 @@ impl Api {
             let exit = tokio::time::timeout(pause, shortages.next_exit()).await.ok();
             pause = Duration::from_secs(HISTORY_STEP.into());
 
-            let Some(view) = self.context.reader.view().await else { return };
+            let Some(view) = self.context.reader.view().await else { return pending().await };
             let measurements = measure(&self, &view, |_| true).await;
             shortages.report(&self, &view, &measurements, exit);
 

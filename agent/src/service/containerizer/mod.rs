@@ -49,11 +49,17 @@ mod user;
 mod volumes;
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ::network::{NetworkManager, is_overlay_container};
 use background::spawn_blocking;
+use container::{Container, call_runtime};
+use devices::DeviceManager;
+use fetch::FileFetcher;
+use follow::follow;
+use gpu_records::GpuRecords;
 use images::ImageStore;
 use locking::lock;
 use model::{ContainerId, Resources};
@@ -75,11 +81,6 @@ use crate::service::disk::DiskGuard;
 use crate::service::named_volumes::NamedVolumes;
 use crate::service::root_dirs::RootDir;
 
-use container::{Container, call_runtime};
-use devices::DeviceManager;
-use fetch::FileFetcher;
-use follow::follow;
-use gpu_records::GpuRecords;
 pub use image_users::images_of_residents;
 use outcome::{SharedMetrics, blocking, failed, state_of};
 pub(crate) use prepull::Prepuller;
@@ -162,7 +163,7 @@ impl RuntimeContainerizer {
     }
 
     /// Protects the containers' requested memory from the host, and the host's reserve from them; never returns.
-    pub(crate) async fn maintain_root_cgroup(self) {
+    pub(crate) async fn maintain_root_cgroup(self) -> Infallible {
         let mut has_warned = false;
         loop {
             let steps = self.steps.clone();

@@ -2,6 +2,7 @@
 //! prunes unused images.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -476,7 +477,7 @@ impl Provisioner {
     }
 
     /// Removes unused images whenever the disk is too full; never returns. Mesos: `--image_gc_config`.
-    pub(crate) async fn collect_garbage(self: Arc<Self>, collection: ImageCollection) {
+    pub(crate) async fn collect_garbage(self: Arc<Self>, collection: ImageCollection) -> Infallible {
         loop {
             tokio::time::sleep(collection.interval).await;
             self.collect().await;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use background::spawn_blocking;
+use background::{Loops, run_blocking, spawn_blocking};
 use images::DiskReserve;
 use model::problems::ProblemKind;
 use model::size::format_bytes;
@@ -19,7 +19,6 @@ use super::measure::INODE_BYTES;
 use super::reclaim::Relief;
 use super::usage::Usage;
 use crate::config::{Config, MinFreeDisk};
-use crate::service::port::Background;
 
 /// Interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,7 +53,8 @@ pub(crate) fn watch_free_space(
     failure: watch::Receiver<Option<String>>,
     relief: Option<Relief>,
     guard: Option<Arc<DiskGuard>>,
-) -> (watch::Receiver<Option<String>>, Background) {
+    loops: &mut Loops,
+) -> watch::Receiver<Option<String>> {
     let directories = vec![
         ("work_dir", config.work_dir.clone()),
         ("docker_store_dir", config.image_dir()),
@@ -64,7 +64,7 @@ pub(crate) fn watch_free_space(
         SpaceCheck { was_short: vec![false; directories.len()], directories, limit: config.min_free_disk };
     let (problem, receiver) = watch::channel(check.find_shortages());
 
-    let task = Background::spawn(async move {
+    loops.start("free space check", async move {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             if let Some(relief) = &relief {
@@ -74,20 +74,20 @@ pub(crate) fn watch_free_space(
             let failure = failure.borrow().clone();
             let guard = guard.clone();
             // A network file system may be slow.
-            let checked = spawn_blocking(move || {
+            let checked = run_blocking(move || {
                 let shortages = check.find_shortages();
                 check.report_usage(failure.is_some(), guard.as_deref());
                 let latest = failure.or(shortages);
                 (check, latest)
             });
-            let Ok((returned_check, latest)) = checked.await else { return };
+            let (returned_check, latest) = checked.await;
             check = returned_check;
 
             // Stores the result, and notifies the receivers only if it has changed.
             problem.send_if_modified(|current| std::mem::replace(current, latest) != *current);
         }
     });
-    (receiver, task)
+    receiver
 }
 
 impl SpaceCheck {

@@ -1,6 +1,8 @@
 //! Reports the persistent volumes whose directories are gone, as when their disk is not mounted, and notices orphaned
 //! directories.
 
+use std::convert::Infallible;
+use std::future::pending;
 use std::time::Duration;
 
 use background::spawn_blocking;
@@ -16,17 +18,19 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const MAX_REPORTED: usize = 20;
 
 /// Reports each volume that is missing in two consecutive checks. Runs until the agent stops.
-pub(crate) async fn watch_persistent_volumes(context: AgentContext) {
+pub(crate) async fn watch_persistent_volumes(context: AgentContext) -> Infallible {
     let mut previous_problems = Vec::new();
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let Some(total) = context.reader.view().await.map(|view| view.total.clone()) else { return };
+        let Some(total) = context.reader.view().await.map(|view| view.total.clone()) else {
+            return pending().await;
+        };
         let paths = context.paths.clone();
         let check = move || -> Vec<Problem> {
             orphans::note_presence(&paths, &total);
             total.volumes().filter_map(|volume| check_volume(&paths, volume)).take(MAX_REPORTED).collect()
         };
-        let Ok(problems) = spawn_blocking(check).await else { return };
+        let problems = background::run_blocking(check).await;
         // A volume that is being created or destroyed lacks its directory for a moment.
         serving::problems::set(
             "persistent volumes",

@@ -14,11 +14,14 @@ mod volume_probe;
 mod work_dir_probe;
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::future::pending;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use background::spawn_blocking;
 use locking::lock;
+use measure::MeasureError;
 use model::size::format_bytes;
 use model::{ContainerId, Resources};
 
@@ -28,7 +31,6 @@ use crate::service::AgentContext;
 use crate::service::paths::Paths;
 use crate::service::root_dirs::RootDir;
 use crate::service::volume_dirs::VolumeDir;
-use measure::MeasureError;
 
 pub(crate) use free_space::{is_short_of_space, pull_reserve, spare_bytes, watch_free_space};
 pub(crate) use guard::{
@@ -59,10 +61,10 @@ pub(crate) struct DiskWatch {
 
 impl DiskWatch {
     /// Runs until the agent stops.
-    pub(crate) async fn run(self) {
+    pub(crate) async fn run(self) -> Infallible {
         loop {
             tokio::time::sleep(self.quota.interval).await;
-            let Some(view) = self.context.reader.view().await else { return };
+            let Some(view) = self.context.reader.view().await else { return pending().await };
             let sandboxes = used_sandboxes(&view, &self.context.paths);
             let is_used =
                 |container: &ContainerId| sandboxes.iter().any(|used| used.run.container == *container);

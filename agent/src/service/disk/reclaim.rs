@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use background::spawn_blocking;
+use background::{Loops, spawn_blocking};
 use images::ImageName;
 use locking::lock;
 use rustix::fs::StatVfsMountFlags;
@@ -27,7 +27,6 @@ use crate::logic::{FinishedSandbox, RunId, Spared, deletion_order};
 use crate::service::collector::Collector;
 use crate::service::containerizer::{Eviction, Provisioner};
 use crate::service::paths::Paths;
-use crate::service::port::Background;
 
 /// Time for which clients can read a workload's last output, unless something would be refused for its space.
 const READ_TIME: Duration = Duration::from_secs(60);
@@ -45,7 +44,7 @@ const RELIEF_TIMEOUT: Duration = Duration::from_secs(2);
 /// The task that makes room for new tasks. It stops when this is dropped.
 pub(crate) struct Relief {
     requests: mpsc::Sender<oneshot::Sender<()>>,
-    _task: Background,
+    _loops: Loops,
 }
 
 impl Relief {
@@ -115,7 +114,8 @@ impl Reclaimer {
         images.set_reclaimer(reclaimer.clone());
 
         let (requests, mut requested) = mpsc::channel::<oneshot::Sender<()>>(1);
-        let task = Background::spawn(async move {
+        let mut loops = Loops::default();
+        loops.start_finite("space reclamation", async move {
             let Some(view) = reclaimer.collector.reader.view().await else { return };
             images.adopt_workloads(&view);
             let provisioner = images.clone();
@@ -126,7 +126,7 @@ impl Reclaimer {
                 let _ = done.send(());
             }
         });
-        Relief { requests, _task: task }
+        Relief { requests, _loops: loops }
     }
 
     /// Brings the disks of sandboxes and images back below their marks, as far as history allows.

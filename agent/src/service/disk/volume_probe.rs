@@ -1,7 +1,9 @@
 //! Writes to the disks of the agent's volumes. A disk that has failed may still look mounted, writable and half empty.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::fs::{self, File};
+use std::future::pending;
 use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -9,7 +11,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use background::spawn_blocking;
+use background::run_blocking;
 use locking::lock;
 use model::Resources;
 use model::problems::{Problem, ProblemKind, Subject};
@@ -43,7 +45,7 @@ pub(crate) async fn probe_volumes(
     context: AgentContext,
     guard: Arc<DiskGuard>,
     refusal: watch::Sender<Option<String>>,
-) {
+) -> Infallible {
     let known_dirs = Arc::new(Mutex::new(Directories::new()));
     loop {
         sleep(INTERVAL).await;
@@ -59,7 +61,7 @@ pub(crate) async fn probe_volumes(
             }
         };
 
-        let Some(failures) = probed else { return };
+        let Some(failures) = probed else { return pending().await };
         report(&refusal, &failures);
     }
 }
@@ -73,7 +75,7 @@ async fn probe_once(
     let total = context.reader.view().await?.total.clone();
     let paths = context.paths.clone();
 
-    let probe = spawn_blocking(move || {
+    let probe = run_blocking(move || {
         let previous = lock(&known_dirs).clone();
         let directories = find_directories(&paths, &total, previous);
         lock(&known_dirs).clone_from(&directories);
@@ -82,7 +84,7 @@ async fn probe_once(
         report_usage(&guard, &paths, &directories);
         failures
     });
-    probe.await.ok()
+    Some(probe.await)
 }
 
 /// Lists the failed volumes as problems, and sets or clears the reason to refuse new tasks.

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use background::spawn_blocking;
+use background::{Loops, spawn_blocking};
 use rustix::fs::{major, minor};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -14,7 +14,6 @@ use super::free_space::file_system;
 use super::volume_probe::{disk_failure, write_probe};
 use crate::config::Config;
 use crate::logic::PendingWrite;
-use crate::service::port::Background;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The interval at which an unfinished write is judged.
@@ -30,7 +29,7 @@ struct Disk {
 }
 
 /// Starts the probe. The receiver holds the reason to refuse new tasks while a disk fails or hangs.
-pub(crate) fn probe_work_dir(config: &Config) -> (watch::Receiver<Refusal>, Background) {
+pub(crate) fn probe_work_dir(config: &Config, loops: &mut Loops) -> watch::Receiver<Refusal> {
     let mut disks = Vec::new();
     for (flag, directory) in [("work_dir", config.work_dir.clone()), ("docker_store_dir", config.image_dir())]
     {
@@ -42,7 +41,7 @@ pub(crate) fn probe_work_dir(config: &Config) -> (watch::Receiver<Refusal>, Back
     disks.dedup_by_key(|disk| disk.device);
 
     let (refusal, receiver) = watch::channel(None);
-    let task = Background::spawn(async move {
+    loops.start("write probe", async move {
         loop {
             sleep(INTERVAL).await;
             let mut failure = None;
@@ -52,7 +51,7 @@ pub(crate) fn probe_work_dir(config: &Config) -> (watch::Receiver<Refusal>, Back
             refusal.send_replace(failure);
         }
     });
-    (receiver, task)
+    receiver
 }
 
 impl Disk {

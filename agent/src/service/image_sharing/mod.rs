@@ -3,6 +3,7 @@
 
 mod tracker;
 
+use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,6 +19,7 @@ use wire::link;
 use super::disk::is_short_of_space;
 use super::random::random;
 use crate::config::{Config, MinFreeDisk};
+
 pub(crate) use tracker::TrackerClient;
 
 /// Minimum interval between two reports, each of which reads the records of all images.
@@ -86,7 +88,10 @@ impl ImageSharing {
 
     /// Trims the cache and reports to the tracker: after pulls and registrations, and when a disk becomes full. Never
     /// returns.
-    pub(super) async fn run(self: Arc<Self>, mut disk_problem: watch::Receiver<Option<String>>) {
+    pub(super) async fn run(
+        self: Arc<Self>,
+        mut disk_problem: watch::Receiver<Option<String>>,
+    ) -> Infallible {
         loop {
             let sharing = self.clone();
             if let Ok(Err(error)) = spawn_blocking(move || sharing.trim_and_report()).await {

@@ -3,24 +3,24 @@
 
 use std::sync::Arc;
 
+use background::Loops;
 use tokio::sync::{mpsc, watch};
 use wire::link::{FromAgent, HeldImages, PullImage, TeamDiskQuotas};
 
 use crate::service::containerizer::Prepuller;
-use crate::service::port::Background;
 
 pub(super) struct LinkImages {
     prepuller: Option<Arc<Prepuller>>,
     outbox: mpsc::WeakSender<FromAgent>,
     /// The task that sends the list of images.
-    _reporter: Option<Background>,
+    reporter: Loops,
     /// The task that sends the teams' disk usage.
-    disk_reporter: Option<Background>,
+    disk_reporter: Option<Loops>,
 }
 
 impl LinkImages {
     pub(super) fn new(prepuller: Option<Arc<Prepuller>>, outbox: &mpsc::Sender<FromAgent>) -> LinkImages {
-        LinkImages { prepuller, outbox: outbox.downgrade(), _reporter: None, disk_reporter: None }
+        LinkImages { prepuller, outbox: outbox.downgrade(), reporter: Loops::default(), disk_reporter: None }
     }
 
     pub(super) fn pull(&self, request: PullImage) {
@@ -33,13 +33,18 @@ impl LinkImages {
     pub(super) fn set_disk_quotas(&mut self, quotas: TeamDiskQuotas) {
         let Some(disks) = self.prepuller.as_ref().map(|prepuller| prepuller.disk_guard()) else { return };
         disks.set_quotas(quotas);
-        self.disk_reporter.get_or_insert_with(|| Background::spawn(disks.report(self.outbox.clone())));
+        if self.disk_reporter.is_none() {
+            let reporter = self.disk_reporter.insert(Loops::default());
+            reporter.start_finite("disk usage reports", disks.report(self.outbox.clone()));
+        }
     }
 
     /// Sends the list of images now, and whenever it changes.
     pub(super) fn watch(&mut self) {
-        let names = self.prepuller.as_ref().map(|prepuller| prepuller.held_images());
-        self._reporter = names.map(|names| Background::spawn(report(names, self.outbox.clone())));
+        self.reporter = Loops::default();
+        if let Some(prepuller) = &self.prepuller {
+            self.reporter.start_finite("image reports", report(prepuller.held_images(), self.outbox.clone()));
+        }
     }
 }
 

@@ -1,26 +1,28 @@
 //! Sends the list of named volumes on one link.
 
+use background::Loops;
 use tokio::sync::mpsc;
 use wire::link::FromAgent;
 
 use crate::service::named_volumes::VolumeReports;
-use crate::service::port::Background;
 
 pub(super) struct LinkVolumes {
     reports: Option<VolumeReports>,
     outbox: mpsc::WeakSender<FromAgent>,
-    _reporter: Option<Background>,
+    reporter: Loops,
 }
 
 impl LinkVolumes {
     pub(super) fn new(reports: Option<VolumeReports>, outbox: &mpsc::Sender<FromAgent>) -> LinkVolumes {
-        LinkVolumes { reports, outbox: outbox.downgrade(), _reporter: None }
+        LinkVolumes { reports, outbox: outbox.downgrade(), reporter: Loops::default() }
     }
 
     /// Sends the list now, and whenever it changes.
     pub(super) fn watch(&mut self) {
-        self._reporter =
-            self.reports.clone().map(|reports| Background::spawn(report(reports, self.outbox.clone())));
+        self.reporter = Loops::default();
+        if let Some(reports) = self.reports.clone() {
+            self.reporter.start_finite("volume reports", report(reports, self.outbox.clone()));
+        }
     }
 }
 

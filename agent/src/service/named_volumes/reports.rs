@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
-use background::spawn_blocking;
+use background::{Loops, spawn_blocking};
 use locking::lock;
 use model::{ContainerId, Resource};
 use tokio::sync::watch;
@@ -15,7 +15,6 @@ use super::{CHANGES, NamedVolumes};
 use crate::service::Handle;
 use crate::service::disk::measure;
 use crate::service::file_watcher::FileWatcher;
-use crate::service::port::Background;
 use crate::service::volume_mark::VolumeMark;
 
 /// Minimum time between two scans without a known change, and between two measurements.
@@ -75,9 +74,9 @@ impl NamedVolumes {
     }
 
     /// Scans and measures until the task is dropped.
-    pub(crate) fn watch(self, reader: Handle) -> (VolumeReports, Background) {
+    pub(crate) fn watch(self, reader: Handle, loops: &mut Loops) -> VolumeReports {
         let (sender, reports) = watch::channel(None);
-        let task = Background::spawn(async move {
+        loops.start_finite("volume reports", async move {
             let sizes = Sizes::default();
             let persistent_marks = Mutex::default();
             let watcher = FileWatcher::new().map(Arc::new);
@@ -88,7 +87,7 @@ impl NamedVolumes {
                 scan_after_writes(watcher.as_deref())
             );
         });
-        (reports, task)
+        reports
     }
 
     /// Scans after each change, and periodically, and publishes the list with the latest sizes whenever it differs.

@@ -143,7 +143,7 @@ impl Transfers {
         transfers.runtime.release_program(restic::PROGRAM);
 
         let weak = Arc::downgrade(&transfers);
-        background::spawn(async move {
+        background::Loops::start_detached("transfer cleanup", async move {
             loop {
                 tokio::time::sleep(SWEEP_INTERVAL).await;
                 let Some(transfers) = weak.upgrade() else { return };

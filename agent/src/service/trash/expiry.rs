@@ -4,6 +4,7 @@
 //! nor a start with a wrong one, nor an outage makes it expire.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::path::Path;
 use std::time::Duration;
 
@@ -111,7 +112,7 @@ impl Trash {
     }
 
     /// Sweeps periodically, until the future is dropped.
-    pub(crate) async fn run(self, retention: Duration, min_free: MinFreeDisk) {
+    pub(crate) async fn run(self, retention: Duration, min_free: MinFreeDisk) -> Infallible {
         let limit = if min_free.is_off() { DEFAULT_MIN_FREE } else { min_free };
         let mut ages = BTreeMap::new();
         loop {
@@ -121,10 +122,7 @@ impl Trash {
                 trash.sweep(clock::now(), &mut ages, retention, |path| is_short_of_space(limit, path));
                 ages
             };
-            match background::spawn_blocking(sweep).await {
-                Ok(counted) => ages = counted,
-                Err(_) => return,
-            }
+            ages = background::run_blocking(sweep).await;
         }
     }
 }

@@ -234,9 +234,13 @@ impl ApiRequest {
             Route::Search => self.search(&view),
             Route::Problems => {
                 let admission = self.admission(&view);
-                let problems =
-                    [view.problems(self.now), admission.limit_problems(), admission.policy_problems()]
-                        .concat();
+                let problems = [
+                    view.problems(self.now),
+                    admission.limit_problems(),
+                    admission.policy_problems(),
+                    serving::problems::ended_loops().collect(),
+                ]
+                .concat();
                 Ok(ok(&json!(self.leader.problem_list("chronos", problems, &self.rights))))
             }
             Route::Overview => {

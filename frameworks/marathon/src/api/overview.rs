@@ -125,6 +125,7 @@ impl ApiRequest {
         problems.extend(self.view().problems(self.now));
         problems.extend(limit_problems(&self.view(), &self.grants));
         problems.extend(policy_problems(&self.view(), &self.grants, &problems));
+        problems.extend(serving::problems::ended_loops());
         ok(&json!(self.leader.event_loop.problem_list("marathon", problems, &self.rights)))
     }
 

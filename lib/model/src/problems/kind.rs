@@ -103,6 +103,7 @@ kinds! {
     KeyRotationStalled = "key_rotation_stalled",
     LimitNear = "limit_near",
     ListIncomplete = "list_incomplete",
+    LoopEnded = "loop_ended",
     MasterBlocked = "master_blocked",
     MesosMasterInElection = "mesos_master_in_election",
     NoAgent = "no_agent",

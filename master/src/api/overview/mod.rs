@@ -70,8 +70,8 @@ pub async fn problems(api: &Api, uri: &Uri, caller: Caller) -> HttpResult {
     let rights = api.policy().rights(caller.subject());
     let all_problems = api.handle.problems().await.map_err(stopped)?;
     serving::responses::blocking(move || {
-        let shown: ProblemList =
-            all_problems.into_iter().filter(|problem| rights.shows_problem(problem)).collect();
+        let all_problems = all_problems.into_iter().chain(serving::problems::ended_loops());
+        let shown: ProblemList = all_problems.filter(|problem| rights.shows_problem(problem)).collect();
         json_response(&json!(shown))
     })
     .await

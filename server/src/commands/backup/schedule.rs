@@ -1,6 +1,7 @@
 //! Scheduled backups. The names of the files say when the next one is due, so the schedule survives restarts, needs no
 //! leader, and can share its directory with other servers.
 
+use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 use std::{fs, io};
@@ -79,7 +80,7 @@ impl Schedule {
         Ok(Some(Schedule { dir, passphrase, interval, keep }))
     }
 
-    pub async fn run(self, handle: Handle, stores: Stores) {
+    pub async fn run(self, handle: Handle, stores: Stores) -> Infallible {
         let id: String = handle.view().borrow().id.chars().take(8).collect();
         let series = Series { dir: self.dir.clone(), prefix: format!("tepui-{id}-") };
         let mut pause = START_DELAY;

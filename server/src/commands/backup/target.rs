@@ -5,6 +5,7 @@
 //! are about as recent as their data.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::fs;
 use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
@@ -78,7 +79,7 @@ pub async fn keep_saving(
     targets: watch::Receiver<Option<ClusterTarget>>,
     handle: Handle,
     stores: Stores,
-) {
+) -> Infallible {
     let mut timing = Timing::default();
     let mut last_destination = None;
     loop {

@@ -320,7 +320,7 @@ async fn start_master(
 
     let master = running.master.as_ref().expect("it has just started").advertised().clone();
     let sources = Sources::open(work, master).map_err(failed)?;
-    background::spawn(registry.keep());
+    background::Loops::start_detached("image upkeep", async { match registry.keep().await {} });
     Ok((surroundings.sources.get_or_init(|| sources).clone(), history))
 }
 

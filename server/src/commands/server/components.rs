@@ -304,7 +304,7 @@ impl<'a> Components<'a> {
         };
         let mut view = self.handle.view();
         let (sender, receiver) = watch::channel(names_in(&view.borrow()));
-        background::spawn(async move {
+        background::Loops::start_detached("server names", async move {
             while view.changed().await.is_ok() {
                 sender.send_replace(names_in(&view.borrow()));
             }
@@ -375,7 +375,7 @@ fn master_config(flags: &master::Flags) -> Result<master::Config, BadFlag> {
 /// Follows a port on the host of the leading master. That host is alive, and runs the schedulers in every phase.
 fn on_same_host(mut master: watch::Receiver<Option<Leader>>, port: u16) -> watch::Receiver<Option<Leader>> {
     let (sender, receiver) = watch::channel(None);
-    background::spawn(async move {
+    background::Loops::start_detached("scheduler address", async move {
         loop {
             let host = master.borrow_and_update().as_ref().map(|leader| leader.address.host.clone());
             let is_needed = sender.send(host.map(|host| HostPort { host, port }.into())).is_ok();

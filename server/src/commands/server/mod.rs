@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use axum::{Extension, Router};
-use background::JoinSet;
+use background::{JoinSet, Loops};
 use clap::{ArgMatches, Command};
 use cluster::{
     ClusterView, CreatedToken, Defaults, Handle, Layout, Membership, Service, ServiceConfig, Settings,
@@ -30,6 +30,10 @@ use command_line::flags::FlagSet;
 use command_line::invocation::{CommandError, CommandResult, Invocation, block_on, failed, provide_tls};
 use command_line::print;
 use command_line::process::ShutdownSignal;
+use components::Components;
+use control::Control;
+use flags::ServerFlags;
+use instructions::{TOKEN_HINT, Tokens};
 use model::flags::{BadFlag, FlagValues};
 use serving::audit::{AuditLog, AuditSettings};
 use serving::client_limits::RateLimits;
@@ -37,17 +41,12 @@ use serving::client_limits::RateLimits;
 use self::ensemble::{Access, Manager};
 use super::backup::{self, Schedule};
 use super::install::{Former, Installer, Unit, await_registration, keep_work_dir, log_level, report_started};
-use super::removal;
 use super::service::{LOGGING, raise_open_files};
-use super::{join, status};
+use super::{join, removal, status};
 use crate::history::History;
 use crate::process::{Running, StartError};
 use crate::settings::catalog::{AGENT, CLUSTER, ENSEMBLE, GATEWAY, ServiceFlags};
 use crate::settings::component_flags;
-use components::Components;
-use control::Control;
-use flags::ServerFlags;
-use instructions::{TOKEN_HINT, Tokens};
 
 pub use stores::{Component, SESSION_TIMEOUT, Stores, is_serving};
 
@@ -279,26 +278,29 @@ async fn serve(
     // A service may have a sandbox, so `--install` needs the result from here too.
     report_started(check_dns_hook(values).err().map(|error| error.to_string()));
 
-    let mut background = JoinSet::new();
-    background.spawn(backup::framework_ids::keep_copies(handle.clone(), stores.clone()));
-    background.spawn(registry.clone().keep());
+    let mut loops = Loops::default();
+    loops.start_finite(
+        "framework id copies",
+        backup::framework_ids::keep_copies(handle.clone(), stores.clone()),
+    );
+    loops.start("image upkeep", registry.clone().keep());
     let targets = components.backup_target.subscribe();
-    background.spawn(backup::target::keep_saving(
-        options.cadence,
-        targets.clone(),
-        handle.clone(),
-        stores.clone(),
-    ));
-    background.spawn(removal::keep_fence(handle.clone(), agent.is_some()));
-    background.spawn(registry.keep_backups(membership.view.id.clone(), targets, agent::run_restic));
-    background.spawn(reserve::keep(membership.layout.clone(), membership.address));
-    background.spawn(options.notifier.clone().follow_problems(handle.clone(), access));
-    background.spawn(options.notifier.send_heartbeats());
+    loops.start(
+        "cluster state backups",
+        backup::target::keep_saving(options.cadence, targets.clone(), handle.clone(), stores.clone()),
+    );
+    loops.start("host fence", removal::keep_fence(handle.clone(), agent.is_some()));
+    loops.start(
+        "image backups",
+        registry.keep_backups(membership.view.id.clone(), targets, agent::run_restic),
+    );
+    loops.start("disk reserve", reserve::keep(membership.layout.clone(), membership.address));
+    options.notifier.start(&mut loops, handle.clone(), access);
     if defaults != membership.view.settings.defaults {
-        background.spawn(store_defaults(handle.clone(), defaults));
+        loops.start_finite("storing of defaults", store_defaults(handle.clone(), defaults));
     }
     if let Some(schedule) = options.backups {
-        background.spawn(schedule.run(handle.clone(), stores));
+        loops.start("scheduled backups", schedule.run(handle.clone(), stores));
     }
 
     if should_print_tokens(membership) {
@@ -319,7 +321,7 @@ async fn serve(
         () = stop.received() => tracing::info!("shutting down; tasks keep running"),
     }
 
-    background.shutdown().await;
+    loops.shutdown().await;
     // A second signal cuts this graceful shutdown short.
     let shutdown = async {
         if let Some(gateway) = &mut data_plane.gateway {

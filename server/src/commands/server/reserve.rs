@@ -1,6 +1,7 @@
 //! Keeps a server working on a full disk. Ballast files hold some space, and are deleted one by one when nothing else is
 //! left. Until they can be written again, the server refuses requests that add records.
 
+use std::convert::Infallible;
 use std::fs::{self, File};
 use std::io;
 use std::net::IpAddr;
@@ -108,7 +109,7 @@ pub(super) fn make_room_for_start(layout: &Layout) {
 }
 
 /// Maintains the reserve, and reports a full disk.
-pub(super) async fn keep(layout: Layout, address: IpAddr) {
+pub(super) async fn keep(layout: Layout, address: IpAddr) -> Infallible {
     let reserve = Reserve::of(&layout);
     let cause =
         format!("the disk of {} is full, so changes that need space are refused", layout.root().display());

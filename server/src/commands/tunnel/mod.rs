@@ -2,21 +2,22 @@
 
 mod host;
 
+use std::convert::Infallible;
+use std::future::pending;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use authority::ServerAddress;
 use authority::client::{check_in, exchange, json_request};
 use authority::encryption::{HostReport, REPORT_PATH, Stage, tunnel_address};
-use background::{JoinSet, spawn_blocking};
+use background::{JoinSet, Loops, spawn_blocking};
 use cluster::{ClusterView, Layout, Membership};
 use command_line::invocation::{CommandError, block_on, failed};
+use host::Host;
 use model::error_chain;
 use sdk::http::{HttpClient, HttpRequest};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-
-use host::Host;
 
 /// The pause between two rounds of repairs, probes and reports.
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -30,9 +31,9 @@ pub async fn start(
     member: &Membership,
     view: watch::Receiver<ClusterView>,
     agent: Option<&mut agent::Config>,
-) -> Result<JoinSet<()>, CommandError> {
-    let mut tasks = JoinSet::new();
-    let Some(address) = tunnel_address(member.address) else { return Ok(tasks) };
+) -> Result<Loops, CommandError> {
+    let mut loops = Loops::default();
+    let Some(address) = tunnel_address(member.address) else { return Ok(loops) };
 
     let mut host = Box::new(Host::open(member, address, agent.as_ref().map(|config| config.port)));
     if let Some(config) = agent {
@@ -41,19 +42,14 @@ pub async fn start(
         host.broken_tunnels = config.networks.broken_tunnels.clone();
     }
     let reports = host.report.subscribe();
-    let host = run_round(host, &view)
-        .await
-        .ok_or_else(|| failed(anyhow::anyhow!("failed to restore the tunnels")))?;
+    let host = run_round(host, &view).await;
 
-    tasks.spawn(send_reports(
-        member.clone(),
-        address,
-        member.client().map_err(failed)?,
-        view.clone(),
-        reports,
-    ));
-    tasks.spawn(follow(host, view));
-    Ok(tasks)
+    loops.start_finite(
+        "tunnel reports",
+        send_reports(member.clone(), address, member.client().map_err(failed)?, view.clone(), reports),
+    );
+    loops.start("tunnels", follow(host, view));
+    Ok(loops)
 }
 
 /// Must precede the check of whether the host has moved.
@@ -88,16 +84,16 @@ fn is_revoked(layout: &Layout) -> bool {
         && block_on(async { timeout(INTERVAL, Box::pin(refusal)).await.map_err(failed) }).is_ok()
 }
 
-async fn run_round(mut host: Box<Host>, view: &watch::Receiver<ClusterView>) -> Option<Box<Host>> {
+async fn run_round(mut host: Box<Host>, view: &watch::Receiver<ClusterView>) -> Box<Host> {
     let view = view.borrow().clone();
-    let round = spawn_blocking(move || {
+    let round = background::run_blocking(move || {
         host.follow(&view);
         host
     });
-    round.await.ok()
+    round.await
 }
 
-async fn follow(mut host: Box<Host>, mut view: watch::Receiver<ClusterView>) {
+async fn follow(mut host: Box<Host>, mut view: watch::Receiver<ClusterView>) -> Infallible {
     let mut rounds = 0_u32;
     loop {
         let pause = if rounds < QUICK_ROUNDS { QUICK_INTERVAL } else { INTERVAL };
@@ -109,10 +105,9 @@ async fn follow(mut host: Box<Host>, mut view: watch::Receiver<ClusterView>) {
         tokio::select! {
             Ok(()) = view.changed() => rounds = 0,
             () = sleep(pause), if is_active => rounds = rounds.saturating_add(1),
-            else => return,
+            else => return pending().await,
         }
-        let Some(returned) = run_round(host, &view).await else { return };
-        host = returned;
+        host = run_round(host, &view).await;
     }
 }
 
@@ -124,8 +119,8 @@ async fn send_reports(
     view: watch::Receiver<ClusterView>,
     mut reports: watch::Receiver<Option<HostReport>>,
 ) {
-    let mut reload = JoinSet::new();
-    reload.spawn(client.follow_files());
+    let mut reload = Loops::default();
+    reload.start_finite("certificate reload", client.follow_files());
 
     let mut failures = 0_usize;
     while reports.changed().await.is_ok() {

@@ -1,5 +1,6 @@
 //! The CA's HTTPS server, which also issues and renews its own host's certificate.
 
+use std::convert::Infallible;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use authority::{
 use axum::Router;
 use axum::extract::State;
 use axum::routing::{get, post};
-use background::{JoinSet, spawn_blocking};
+use background::{JoinSet, Loops, spawn_blocking};
 use coordination::HostPort;
 use http::StatusCode;
 use model::error_chain;
@@ -51,7 +52,7 @@ struct Service {
 #[derive(Debug)]
 pub struct Server {
     http: HttpServer,
-    _renewal: JoinSet<()>,
+    _renewal: Loops,
 }
 
 impl Server {
@@ -85,8 +86,8 @@ impl Server {
             "the certificate authority listens at {address}; servers of this host need --ssl_dir={dir}"
         );
 
-        let mut renewal = JoinSet::new();
-        renewal.spawn(keep_own_renewed(service));
+        let mut renewal = Loops::default();
+        renewal.start("certificate renewal", keep_own_renewed(service));
         Ok(Server { http, _renewal: renewal })
     }
 
@@ -128,7 +129,7 @@ impl Service {
 }
 
 /// Renews this host's certificate in-process, since an expired one would prevent a connection. Never returns.
-async fn keep_own_renewed(service: Arc<Service>) {
+async fn keep_own_renewed(service: Arc<Service>) -> Infallible {
     loop {
         tokio::time::sleep(member::check_interval(service.lifetime())).await;
         let service = service.clone();

@@ -53,7 +53,7 @@ pub struct NameServer {
     address: Option<SocketAddr>,
     http: Option<HttpServer>,
     parts: JoinSet<()>,
-    _watched_files: JoinSet<()>,
+    _watched_files: background::Loops,
 }
 
 impl NameServer {
@@ -137,8 +137,8 @@ impl NameServer {
         parts.spawn(
             EventLoop { state, events, candidates, directory: publisher, refresh: config.refresh }.run(),
         );
-        let mut watched_files = JoinSet::new();
-        watched_files.spawn(config.client.follow_files());
+        let mut watched_files = background::Loops::default();
+        watched_files.start_finite("certificate reload", config.client.follow_files());
         if config.http.is_some() {
             let following = grants.follow(config.client.clone(), known_leader);
             parts.spawn(async { match following.await {} });

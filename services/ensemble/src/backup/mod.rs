@@ -7,6 +7,7 @@
 mod log_file;
 mod restore;
 
+use std::convert::Infallible;
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
@@ -15,12 +16,12 @@ use std::time::{Duration, SystemTime};
 use atomic_file::AtomicFile;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use log_file::Records;
 use model::time::Timestamp;
 use serde::Serialize;
 
 use crate::BackupFlags;
 use crate::service::data_dir::DATA;
-use log_file::Records;
 
 pub use restore::{RestoreError, restore};
 
@@ -186,7 +187,7 @@ fn write_archive(parts: Vec<Part>, file: &mut File) -> io::Result<u64> {
 }
 
 /// Makes a backup in `directory` each day, and keeps the last `keep_count`.
-pub(crate) async fn make_daily(data_dir: PathBuf, directory: PathBuf, keep_count: usize) {
+pub(crate) async fn make_daily(data_dir: PathBuf, directory: PathBuf, keep_count: usize) -> Infallible {
     loop {
         if daily_backups(&directory).last().and_then(|last| age(last)).is_none_or(|age| age >= DAY) {
             match save_daily(&data_dir, &directory, keep_count).await {

@@ -68,7 +68,7 @@ pub struct Ensemble {
     http: Option<HttpServer>,
     stop: oneshot::Sender<()>,
     supervisor: JoinSet<()>,
-    _backups: JoinSet<()>,
+    _backups: background::Loops,
 }
 
 impl Ensemble {
@@ -104,9 +104,10 @@ impl Ensemble {
             Some(Err(error)) => return Err(error.into()),
         };
 
-        let mut backups = JoinSet::new();
+        let mut backups = background::Loops::default();
         if let Some((target, count)) = config.backups.clone() {
-            backups.spawn(backup::make_daily(directory.path().to_owned(), target, count));
+            backups
+                .start("ZooKeeper backups", backup::make_daily(directory.path().to_owned(), target, count));
         }
 
         let (client, (stop, stopped)) = (config.client, oneshot::channel());

@@ -4,6 +4,7 @@
 //! The master holds each request open, and the announcement is valid for as long as the request lasts.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
@@ -41,7 +42,7 @@ impl Listeners {
         client: HttpClient,
         mut leader: watch::Receiver<Option<Leader>>,
         grants: GrantsCopy,
-    ) {
+    ) -> Infallible {
         let mut record = grants.record_changed_from(None).await;
         // While ZooKeeper is unreachable, keep using the last known leader.
         let mut master = None;

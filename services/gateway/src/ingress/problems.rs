@@ -1,6 +1,7 @@
 //! Background checks that add the ingress' entries to the cluster's list of problems. None of them returns.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -27,7 +28,7 @@ const MASTER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Most instances that are probed at a time.
 pub(super) const MAX_PROBES: usize = 100;
 
-pub(crate) async fn report_lost_master(directory: Arc<DirectoryWatch>) {
+pub(crate) async fn report_lost_master(directory: Arc<DirectoryWatch>) -> Infallible {
     let mut last_connected = Instant::now();
     loop {
         sleep(CHECK_INTERVAL).await;

@@ -2,6 +2,7 @@
 //! take for final. The routing table knows only tasks, and forgets an app some minutes after its last one.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -60,7 +61,12 @@ impl StoppedHosts {
     }
 
     /// Polls Marathon for the host names of this ingress group; never returns.
-    pub(crate) async fn follow(self, client: HttpClient, marathon: MarathonAddress, group: String) {
+    pub(crate) async fn follow(
+        self,
+        client: HttpClient,
+        marathon: MarathonAddress,
+        group: String,
+    ) -> Infallible {
         let request =
             HttpRequest::get(format!("/overview/addresses?stopped={}", wire::query::encode(&group)));
         loop {

@@ -121,7 +121,10 @@ impl Operators {
     pub(crate) fn new(config: Config, parts: Parts) -> Operators {
         let is_encrypted = config.tls.is_some();
         let (sender, services) = watch::channel(Arc::default());
-        background::spawn(services::publish(parts.directory.clone(), sender));
+        background::Loops::start_detached(
+            "service routes",
+            services::publish(parts.directory.clone(), sender),
+        );
 
         let server = |address: Option<_>| address.map(Server::new);
         Operators {

@@ -136,7 +136,7 @@ impl ReverseProxy {
     /// Creates a proxy. Must be called within a tokio runtime.
     pub fn new(settings: ProxySettings) -> ReverseProxy {
         let pool = Arc::new(Pool::default());
-        background::spawn(Pool::close_idle(Arc::downgrade(&pool)));
+        background::Loops::start_detached("idle connections", Pool::close_idle(Arc::downgrade(&pool)));
         ReverseProxy { settings: Arc::new(settings), pool }
     }
 

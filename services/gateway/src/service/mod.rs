@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::thread::available_parallelism;
 use std::time::{Duration, Instant};
 
-use background::JoinSet;
+use background::{JoinSet, Loops};
 use discovery::{DirectoryWatch, Masters};
 use http::Request;
 use sdk::grants::GrantsCopy;
@@ -63,7 +63,7 @@ pub struct Gateway {
     server: JoinSet<()>,
     ingress: Option<Ingress>,
     _directory: Arc<DirectoryWatch>,
-    _watched_files: JoinSet<()>,
+    _loops: Loops,
 }
 
 impl Gateway {
@@ -85,7 +85,7 @@ impl Gateway {
         let address = listener.local_addr().map_err(refused)?;
 
         let client_tls = config.tls.clone().map(ClientTls::load).transpose().map_err(ServerError::from)?;
-        let mut watched_files = watch_files(&config, &guard, tls.as_ref(), client_tls.as_ref());
+        let mut loops = watch_files(&config, &guard, tls.as_ref(), client_tls.as_ref());
         let masters = match &config.cluster_server {
             Some(server) => {
                 Masters::Detected { leader: server.masters.leader(), detector: server.masters.clone() }
@@ -105,7 +105,7 @@ impl Gateway {
         if let Masters::Detected { leader, .. } = &masters {
             relay = Some(ChallengeRelay { client: config.client.clone(), leader: leader.clone() });
             let following = grants.clone().follow(config.client.clone(), leader.clone());
-            watched_files.spawn(async { match following.await {} });
+            loops.start("copy of the grants", following);
         }
 
         let directory = Arc::new(DirectoryWatch::start(
@@ -123,17 +123,20 @@ impl Gateway {
             let group = settings.group.clone();
             let holds = hold_sources(&config);
             let started = Ingress::start(settings, apps, relay.clone(), directory.directory(), holds)?;
-            follow_names(&config, &started, group, relay.as_ref(), &mut watched_files);
+            follow_names(&config, &started, group, relay.as_ref(), &mut loops);
             if let Some(ChallengeRelay { client, leader }) = relay.clone() {
-                watched_files.spawn(started.listeners.clone().announce(client, leader, grants.clone()));
+                loops.start(
+                    "ingress announcement",
+                    started.listeners.clone().announce(client, leader, grants.clone()),
+                );
             }
             if let Some(certificates) = started.console_certificates.clone() {
                 tls = tls.map(|tls| tls.preferring(certificates));
             }
-            watched_files.spawn(report_lost_master(directory.clone()));
+            loops.start("gateway's master check", report_lost_master(directory.clone()));
             ingress = Some(started);
         }
-        watched_files.spawn(report_traffic(&config, address, ingress.as_ref(), relay));
+        loops.start_finite("traffic reports", report_traffic(&config, address, ingress.as_ref(), relay));
 
         let metrics = Metrics {
             started: Instant::now(),
@@ -171,7 +174,7 @@ impl Gateway {
         let mut server = JoinSet::new();
         server.spawn(serve_on(workers, listener, tls, limits, handler, async { _ = ended.await }));
         tracing::info!(%address, "listening");
-        Ok(Gateway { address, end, server, ingress, _directory: directory, _watched_files: watched_files })
+        Ok(Gateway { address, end, server, ingress, _directory: directory, _loops: loops })
     }
 
     /// Address for operators, with the actual port.
@@ -248,10 +251,13 @@ fn follow_names(
     ingress: &Ingress,
     group: String,
     relay: Option<&ChallengeRelay>,
-    tasks: &mut JoinSet<()>,
+    loops: &mut Loops,
 ) {
     if let Some(marathon) = marathon_address(config) {
-        tasks.spawn(ingress.stopped_hosts.clone().follow(config.client.clone(), marathon, group));
+        loops.start(
+            "stopped host names",
+            ingress.stopped_hosts.clone().follow(config.client.clone(), marathon, group),
+        );
     }
     if let Some(relay) = relay {
         let sources = NameSources {
@@ -261,7 +267,7 @@ fn follow_names(
             server_names: config.server_names.clone(),
             file: config.state_file.as_ref().map(|file| file.with_added_extension("reserved")),
         };
-        tasks.spawn(sources.follow(ingress.default_router.clone()));
+        loops.start_finite("reserved host names", sources.follow(ingress.default_router.clone()));
     }
 }
 
@@ -303,14 +309,17 @@ fn watch_files(
     guard: &RequestGuard,
     tls: Option<&ServerTls>,
     client_tls: Option<&ClientTls>,
-) -> JoinSet<()> {
-    let mut files = JoinSet::new();
-    files.spawn(guard.watch_files());
-    files.spawn(config.client.follow_files());
-    files.spawn(await_optional(tls.map(ServerTls::watch_files)));
-    files.spawn(await_optional(client_tls.map(ClientTls::watch_files)));
-    files.spawn(await_optional(config.login.as_ref().map(AuthHeader::watch_files)));
-    files
+) -> Loops {
+    let mut loops = Loops::default();
+    loops.start_finite("credential reload", guard.watch_files());
+    loops.start_finite("certificate reload", config.client.follow_files());
+    loops.start_finite("certificate reload", await_optional(tls.map(ServerTls::watch_files)));
+    loops.start_finite("certificate reload", await_optional(client_tls.map(ClientTls::watch_files)));
+    loops.start_finite(
+        "credential reload",
+        await_optional(config.login.as_ref().map(AuthHeader::watch_files)),
+    );
+    loops
 }
 
 /// Warns if the masters' passwords reach this gateway unencrypted. The guard does the same for those in a

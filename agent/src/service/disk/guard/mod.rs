@@ -14,6 +14,7 @@ mod teams;
 mod walk;
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
@@ -28,6 +29,7 @@ use crate::config::{Config, MinFreeDisk};
 use crate::logic::disk_guard::{Ledger, Reading, Writer};
 use crate::service::AgentContext;
 use crate::service::containerizer::Provisioner;
+
 pub(super) use budget::Space;
 pub(crate) use items::{has_data, measure_run, writable_persistent_volumes};
 use monitor::Monitor;
@@ -76,8 +78,10 @@ impl DiskGuard {
     }
 
     /// Runs until the agent stops.
-    pub(crate) async fn run(self: Arc<Self>, context: AgentContext) {
+    pub(crate) async fn run(self: Arc<Self>, context: AgentContext) -> Infallible {
         Box::pin(Monitor::new(self, context).run()).await;
+        // The agent's event loop has ended.
+        std::future::pending().await
     }
 
     /// The message if a workload has filled a disk.

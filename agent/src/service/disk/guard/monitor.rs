@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use background::{JoinSet, spawn_blocking};
+use background::{JoinSet, run_blocking, spawn_blocking};
 use locking::lock;
 use model::problems::Problem;
 use model::{ContainerId, Instant};
@@ -117,7 +117,7 @@ impl Monitor {
             let guard = self.guard.clone();
             let directories = directories.clone();
             let cost = self.sweep_cost;
-            let poll = spawn_blocking(move || guard.poll(&directories, cost)).await.ok()?;
+            let poll = run_blocking(move || guard.poll(&directories, cost)).await;
             if self.guard.stops_writers {
                 self.stop_writers().await?;
             }
@@ -175,8 +175,8 @@ impl Monitor {
         let paths = self.context.paths.clone();
         let grants = self.context.policy.now().grants;
         let mut runs = take(&mut self.runs);
-        let listed = spawn_blocking(move || (runs.list(&scope, &view, &paths, &grants), scope, runs));
-        let (listing, scope, runs) = listed.await.ok()?;
+        let listed = run_blocking(move || (runs.list(&scope, &view, &paths, &grants), scope, runs));
+        let (listing, scope, runs) = listed.await;
         self.runs = runs;
 
         if listing.is_complete {

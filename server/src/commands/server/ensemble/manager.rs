@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ::ensemble::{Config, Ensemble, status_of};
-use background::JoinSet;
+use background::{JoinSet, Loops};
 use cluster::{ClusterView, EnsembleMember, Handle, Storage};
 use model::limits::Usage;
 use model::problems::{Problem, Subject};
@@ -25,7 +25,8 @@ const DEAD_AFTER: Duration = Duration::from_secs(30);
 /// Keeps this server's part of the ensemble in line with the view. Dropping it kills the member.
 pub struct Manager {
     stop: oneshot::Sender<()>,
-    task: JoinSet<()>,
+    task: Loops,
+    has_ended: oneshot::Receiver<()>,
 }
 
 impl Manager {
@@ -33,8 +34,10 @@ impl Manager {
     pub fn start_with(access: &Access, handle: Handle, options: Options) -> Result<Manager, EnsembleError> {
         let shared = access.connect(handle, options)?;
         let (stop, stopped) = oneshot::channel();
-        let mut task = JoinSet::new();
-        task.spawn(async move {
+        let (running, has_ended) = oneshot::channel();
+        let mut task = Loops::default();
+        task.start_finite("ZooKeeper supervision", async move {
+            let _running = running;
             let mut runner = Runner { shared, member: None, silent_since: BTreeMap::new() };
             tokio::select! {
                 _ = stopped => {}
@@ -42,13 +45,15 @@ impl Manager {
             }
             runner.stop_member().await;
         });
-        Ok(Manager { stop, task })
+        Ok(Manager { stop, task, has_ended })
     }
 
     /// Stops the member gracefully.
     pub async fn stop(mut self) {
         drop(self.stop);
-        self.task.join_next().await;
+        // The sender is dropped when the task ends in any way.
+        let _ = self.has_ended.await;
+        self.task.shutdown().await;
     }
 }
 

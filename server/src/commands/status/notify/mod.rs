@@ -10,21 +10,24 @@ mod receiver;
 mod tests;
 mod tracker;
 
+use std::convert::Infallible;
+use std::future::pending;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use background::Loops;
 use cluster::Handle;
 use model::flags::BadFlag;
 use model::problems::{Problem, ProblemKind, Subject};
+use observation::Observation;
+use receiver::{DeliveryError, Receiver};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
+use tracker::{Change, PeerState, Tracker};
 
 use super::probe::Collector;
 use crate::commands::server::ensemble::Access;
-use observation::Observation;
-use receiver::{DeliveryError, Receiver};
-use tracker::{Change, PeerState, Tracker};
 
 const MIN_DELAY: Duration = Duration::from_secs(1);
 const MAX_DELAY: Duration = Duration::from_secs(86_400);
@@ -61,6 +64,15 @@ struct Shared {
     state: watch::Sender<Option<PeerState>>,
 }
 
+/// When dropped, shows the other servers that this one sends no notifications.
+struct Withdrawal(Notifier);
+
+impl Drop for Withdrawal {
+    fn drop(&mut self) {
+        self.0.0.state.send_replace(None);
+    }
+}
+
 impl Notifier {
     pub fn from_flags(flags: &NotifyFlags, cluster_name: Option<&str>) -> Result<Notifier, BadFlag> {
         let delay = flags.notify_delay.get()?;
@@ -87,10 +99,31 @@ impl Notifier {
         }))
     }
 
-    /// Follows the list of problems until it is cancelled. Returns at once without `--notify_url`.
-    pub async fn follow_problems(self, handle: Handle, zookeeper: Access) {
-        let Some(webhook) = &self.0.webhook else { return };
+    pub fn start(self, loops: &mut Loops, handle: Handle, zookeeper: Access) {
+        let notifier = self.clone();
+        self.start_with(loops, async move {
+            let Some(webhook) = &notifier.0.webhook else { return pending().await };
+            notifier.follow_problems(webhook, handle, zookeeper).await
+        });
+    }
 
+    /// Notifications and heartbeats are one loop. If it crashes, the monitor misses the heartbeats, and another server
+    /// takes over the notifications.
+    fn start_with(self, loops: &mut Loops, notifications: impl Future<Output = Infallible> + Send + 'static) {
+        if self.0.webhook.is_none() && self.0.heartbeat.is_none() {
+            return;
+        }
+
+        loops.start("notifier", async move {
+            let _withdrawal = Withdrawal(self.clone());
+            tokio::select! {
+                never = Box::pin(notifications) => never,
+                never = Box::pin(self.send_heartbeats()) => never,
+            }
+        });
+    }
+
+    async fn follow_problems(&self, webhook: &Receiver, handle: Handle, zookeeper: Access) -> Infallible {
         let interval = (self.0.delay / 8).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
         // A random ID of this process: `RandomState` has random keys.
         let process = RandomState::new().hash_one(handle.address());
@@ -153,9 +186,8 @@ impl Notifier {
         Ok(())
     }
 
-    /// Sends heartbeats until it is cancelled. Returns at once without `--heartbeat_url`.
-    pub async fn send_heartbeats(self) {
-        let Some(heartbeat) = &self.0.heartbeat else { return };
+    async fn send_heartbeats(&self) -> Infallible {
+        let Some(heartbeat) = &self.0.heartbeat else { return pending().await };
         let mut ticks = tokio::time::interval(HEARTBEAT_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {

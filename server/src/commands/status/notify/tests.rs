@@ -393,3 +393,36 @@ fn invalid_flags_are_refused_without_quoting_a_url() {
         assert!(error.contains("https://") && !error.contains("SECRET"), "{error}");
     }
 }
+
+#[tokio::test]
+async fn a_crashed_notifier_is_a_critical_problem_and_stops_the_heartbeat() {
+    let monitor = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut flags = NotifyFlags::default();
+    flags.heartbeat_url.set(format!("http://{}/", monitor.local_addr().unwrap()));
+    let notifier = Notifier::from_flags(&flags, None).unwrap();
+    let state = PeerState { process: 1, is_failing: false, announced: Default::default() };
+    notifier.0.state.send_replace(Some(state));
+    let (crash, has_crashed) = tokio::sync::oneshot::channel::<()>();
+    let mut loops = background::Loops::default();
+    notifier.clone().start_with(&mut loops, async {
+        has_crashed.await.unwrap();
+        panic!("expected")
+    });
+    let _heartbeat = monitor.accept().await.unwrap();
+
+    crash.send(()).unwrap();
+    let problem = loop {
+        let problems = serving::problems::current().problems;
+        if let Some(problem) = problems.into_iter().find(|problem| problem.kind == ProblemKind::LoopEnded) {
+            break problem;
+        }
+        tokio::task::yield_now().await;
+    };
+
+    assert!(
+        problem.is_critical() && problem.to_string().starts_with("background task notifier: "),
+        "{problem}"
+    );
+    assert!(notifier.0.state.borrow().is_none(), "other servers must take over");
+    assert_eq!(std::sync::Arc::strong_count(&notifier.0), 1, "the heartbeat has stopped");
+}
