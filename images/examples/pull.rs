@@ -33,7 +33,7 @@ async fn main() -> ExitCode {
 }
 
 async fn run(store: &str, image: &str, docker_config: Option<&str>) -> Result<(), String> {
-    let installed = rustls::crypto::ring::default_provider().install_default();
+    let installed = x509::crypto_provider().install_default();
     installed.map_err(|_| "another TLS provider is installed".to_owned())?;
     let docker_config = match docker_config {
         Some(path) => Some(DockerConfig::load(path.as_ref()).map_err(|e| e.to_string())?),

@@ -407,7 +407,7 @@ fn cleanup(parts: Parts, recovered: Recovered, bound: SocketAddr, kept_alive: Bo
 async fn images(config: &Config) -> Result<ImageStore, AgentError> {
     if rustls::crypto::CryptoProvider::get_default().is_none() {
         // Fails if another thread has installed the same provider.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = x509::crypto_provider().install_default();
     }
     let root = config.image_dir();
     let mut store_config = StoreConfig::at(&root);

@@ -64,7 +64,7 @@ impl Verifier {
         read_host: fn() -> &'static [CertificateDer<'static>],
     ) -> Self {
         let provider = CryptoProvider::get_default().cloned();
-        let provider = provider.unwrap_or_else(|| Arc::new(rustls::crypto::ring::default_provider()));
+        let provider = provider.unwrap_or_else(|| Arc::new(x509::crypto_provider()));
         Self { more, read_host, complete: OnceLock::new(), provider }
     }
 

@@ -127,7 +127,7 @@ impl ImageStore {
     ///
     /// # Errors
     /// The directory can't be created or read, or no TLS provider is installed in this process
-    /// (`rustls::crypto::ring::default_provider().install_default()`).
+    /// (`x509::crypto_provider().install_default()`).
     pub async fn open(config: StoreConfig) -> Result<Self, StoreError> {
         if rustls::crypto::CryptoProvider::get_default().is_none() {
             return Err(StoreError::NoCryptoProvider);

@@ -13,7 +13,7 @@ use crate::kit::{short_limits, stall_limits};
 
 /// Downloads a file. Returns its content or the error with its causes, and the reports of retries.
 async fn download(url: &str, limit: u64) -> (Result<Vec<u8>, String>, Vec<String>) {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = x509::crypto_provider().install_default();
     let mut file = tempfile::tempfile().unwrap();
     let retries = Mutex::new(Vec::new());
     let listener = |event: DownloadEvent<'_>| {

@@ -81,7 +81,7 @@ const CHILD_TEST: &str = "tls::remote_registries_require_tls";
 async fn child() {
     let place = std::env::var("TLS_PLACE").unwrap();
     let place = Path::new(&place);
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = x509::crypto_provider().install_default();
     match std::env::var("TLS_TRUST").as_deref() {
         Ok("proxy") => through_proxy(place).await,
         Ok(_) => trusted(place).await,

@@ -199,7 +199,7 @@ impl HostKey {
 pub fn certified_key(ca: &str, certificate: &str, address: IpAddr, now: u64) -> Option<PublicKey> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(ca.as_bytes()).ok()?).ok()?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(x509::crypto_provider());
     let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider).build().ok()?;
     let der = CertificateDer::from_pem_slice(certificate.as_bytes()).ok()?;
     verifier.verify_client_cert(&der, &[], UnixTime::since_unix_epoch(Duration::from_secs(now))).ok()?;

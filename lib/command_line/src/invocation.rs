@@ -344,7 +344,7 @@ pub fn finish(printed: std::io::Result<()>) -> CommandResult {
 /// Selects the TLS implementation for connections to registries and other web servers.
 pub fn provide_tls() {
     // An error only means that it was selected before.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = x509::crypto_provider().install_default();
 }
 
 #[cfg(test)]

@@ -79,7 +79,7 @@ async fn provider(uri: Uri, headers: HeaderMap, body: String) -> (StatusCode, Js
 #[tokio::test]
 async fn a_person_with_many_groups_signs_in_at_a_strict_provider() {
     // Another test may have installed it.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = x509::crypto_provider().install_default();
     let secret = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&secret, "0123456789abcdef".repeat(4)).unwrap();
     let mut flags = Flags::default();

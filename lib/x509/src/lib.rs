@@ -15,6 +15,15 @@ use x509_cert::spki::SubjectPublicKeyInfoRef;
 
 pub use unverified::unverified_client;
 
+/// The cryptography of all TLS connections.
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, and the alternative needs a far longer C build"
+)]
+pub fn crypto_provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
 /// The `Raw` profile accepts serial numbers that are longer than RFC 5280 allows, as TLS libraries do.
 #[derive(Debug)]
 pub struct Certificate(CertificateInner<Raw>);

@@ -18,7 +18,7 @@ impl Resolve for FailingResolver {
 }
 
 async fn failed(url: &str, names: fn() -> NoAddress) -> RegistryError {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = x509::crypto_provider().install_default();
     let builder = reqwest::Client::builder().no_proxy().dns_resolver(FailingResolver(names));
     let client = builder.timeout(testkit::timeout_secs(60)).build().unwrap();
     let source = Arc::new(client.get(url).send().await.unwrap_err());

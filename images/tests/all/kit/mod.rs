@@ -23,7 +23,7 @@ pub fn in_memory() -> tempfile::TempDir {
 }
 
 pub fn config(root: &Path) -> StoreConfig {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = x509::crypto_provider().install_default();
     StoreConfig { limits: short_limits(), ..StoreConfig::at(root) }
 }
 

@@ -15,7 +15,7 @@ use super::{SERVER_URI, TlsError, TlsSettings, pem};
 
 /// The cryptography provider of all configurations.
 pub(super) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    Arc::new(x509::crypto_provider())
 }
 
 /// Creates the configuration of a server.

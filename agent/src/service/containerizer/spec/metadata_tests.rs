@@ -83,7 +83,7 @@ async fn k15_image_labels_and_annotations_have_no_effect() {
     image::altered(&labelled, |_| {}, &keys);
     let text = fs::read_to_string(labelled.join("index.json")).unwrap();
     assert!(text.contains("io.podman.annotations.privileged"), "the image does carry them");
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = x509::crypto_provider().install_default();
     let store = ImageStore::open(StoreConfig::at(dir.path().join("store"))).await.unwrap();
     let (plain, labelled) = (pulled(&store, &plain).await, pulled(&store, &labelled).await);
     let defaults = defaults();

@@ -66,7 +66,7 @@ impl Challenges {
         let key = KeyPair::generate().ok()?;
         let certificate = params.self_signed(&key).ok()?.der().clone();
         let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
-        let key = rustls::crypto::ring::default_provider().key_provider.load_private_key(key).ok()?;
+        let key = x509::crypto_provider().key_provider.load_private_key(key).ok()?;
         Some(Arc::new(CertifiedKey::new(vec![certificate], key)))
     }
 

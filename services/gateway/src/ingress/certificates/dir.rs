@@ -84,7 +84,7 @@ pub(super) fn read(files: &[PathBuf]) -> (Vec<Certificate>, Vec<String>) {
 
 /// Loads all keys and chains in the files of one directory, then pairs each chain with its key.
 fn read_dir(files: &[&PathBuf], certificates: &mut Vec<Certificate>, problems: &mut Vec<String>) {
-    let provider = rustls::crypto::ring::default_provider();
+    let provider = x509::crypto_provider();
     let mut chains = Vec::new();
     let mut keys = BTreeMap::new();
     for file in files {

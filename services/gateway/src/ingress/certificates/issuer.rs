@@ -78,6 +78,6 @@ impl Issuer {
         let pem = signer.issue_for_ingress(&names, now, LIFETIME).ok()?;
         let chain = CertificateDer::pem_slice_iter(pem.certificate.as_bytes()).flatten().collect();
         let key = PrivateKeyDer::from_pem_slice(pem.key.as_bytes()).ok()?;
-        CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider()).ok()
+        CertifiedKey::from_der(chain, key, &x509::crypto_provider()).ok()
     }
 }

@@ -49,7 +49,7 @@ pub(in crate::ingress) fn server_config(
     challenges: Challenges,
     issuer: Option<Issuer>,
 ) -> Result<Arc<ServerConfig>, rustls::Error> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(x509::crypto_provider());
     let self_signed = self_signed(&provider).map(Arc::new);
     let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     let resolver = CertificateResolver { store, challenges, issuer, self_signed };

@@ -58,7 +58,7 @@ mod tests {
 
     use rcgen::{CertificateParams, KeyPair};
     use rustls::crypto::CryptoProvider;
-    use rustls::crypto::ring::{default_provider, kx_group};
+    use rustls::crypto::ring::kx_group;
     use rustls::pki_types::CertificateDer;
     use rustls::version::{TLS12, TLS13};
     use rustls::{
@@ -82,13 +82,13 @@ mod tests {
 
     /// A provider whose suites of TLS 1.2 are only those for this kind of key.
     fn with_suites(algorithm: SignatureAlgorithm) -> CryptoProvider {
-        let mut provider = default_provider();
+        let mut provider = x509::crypto_provider();
         provider.cipher_suites.retain(|suite| suite.usable_for_signature_algorithm(algorithm));
         provider
     }
 
     fn with_scheme(scheme: SignatureScheme) -> CryptoProvider {
-        let mut provider = default_provider();
+        let mut provider = x509::crypto_provider();
         let mut mapping = provider.signature_verification_algorithms.mapping.to_vec();
         mapping.retain(|(offered, _)| *offered == scheme);
         provider.signature_verification_algorithms.mapping = mapping.leak();
@@ -157,7 +157,7 @@ mod tests {
                 connect(&server, with_scheme(SignatureScheme::RSA_PSS_SHA256), &TLS13, &rsa);
                 connect(&server, with_scheme(SignatureScheme::ECDSA_NISTP256_SHA256), &TLS13, &ecdsa);
                 let other_curve =
-                    CryptoProvider { kx_groups: vec![kx_group::SECP384R1], ..default_provider() };
+                    CryptoProvider { kx_groups: vec![kx_group::SECP384R1], ..x509::crypto_provider() };
                 connect(&server, other_curve, &TLS12, &rsa);
             }
         }

@@ -135,7 +135,7 @@ async fn start_echo() -> SocketAddr {
 
 /// A ClientHello with a number of ALPN protocols of 200 bytes, in records of at most 100 bytes. An address gives no SNI.
 fn client_hello(name: &str, protocols: u8) -> Vec<u8> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = ClientConfig::builder_with_provider(Arc::new(x509::crypto_provider()));
     let builder = builder.with_safe_default_protocol_versions().unwrap();
     let mut config = builder.with_root_certificates(RootCertStore::empty()).with_no_client_auth();
     config.alpn_protocols = (0..protocols).map(|number| vec![number; 200]).collect();
