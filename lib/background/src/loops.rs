@@ -58,7 +58,7 @@ async fn supervise(name: &'static str, mut work: Work) {
     if has_panicked.await {
         drop(work);
         let _entry = Entry::add(name);
-        pending().await
+        pending::<()>().await;
     }
 }
 
