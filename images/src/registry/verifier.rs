@@ -36,7 +36,11 @@ pub(super) fn config_builder(
     extra_certificates: &[CertificateDer<'static>],
 ) -> ConfigBuilder<ClientConfig, WantsClientCert> {
     let verifier = Verifier::new(extra_certificates.to_vec(), host_certificates);
-    ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(verifier))
+    ClientConfig::builder_with_provider(verifier.provider.clone())
+        .with_safe_default_protocol_versions()
+        .expect("the provider has cipher suites for TLS 1.2 and 1.3")
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier))
 }
 
 /// Verifies certificates as usual, and also accepts a server certificate that is itself in the host's trust store. The

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
-use background::{JoinSet, Loops, spawn_blocking};
+use background::{Loops, spawn_blocking};
 use coordination::HostPort;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};

@@ -96,8 +96,9 @@ impl Api {
     }
 }
 
-/// Warns if another app has the same DNS name, as `/web-shop` and `/shop/web` do.
-fn dns_warning(view: &View, id: &PathId) -> Option<String> {
+/// Warns if another app has the same DNS name, as `/web-shop` and `/shop/web` do. Only a change of one app is checked.
+pub(super) fn dns_warning(view: &View, apps: &[PathId]) -> Option<String> {
+    let [id] = apps else { return None };
     let label = |id: &PathId| LabelRule::default().label(&id.task_name());
     // Ids with the same DNS name differ only in separators, so a cheap checksum of the other bytes rules out most apps.
     let checksum =
@@ -111,24 +112,21 @@ fn dns_warning(view: &View, id: &PathId) -> Option<String> {
 }
 
 /// Explains why the gateway disables routes of an app.
-pub(super) fn closed_routes(view: &View, id: &PathId) -> Vec<String> {
+pub(super) fn closed_routes(view: &View, id: &PathId) -> Vec<RouteWarning> {
     let tasks = view.run_spec(id).into_iter().flat_map(|(_, goal)| goal.spec.gateway_routes("*"));
     let problems = tasks.flat_map(|routes| routes.problems);
-    problems.map(|problem| RouteWarning::Closed { app: id.to_string(), problem }.to_string()).collect()
+    problems.map(|problem| RouteWarning::Closed { app: id.to_string(), problem }).collect()
 }
 
 /// Warns about labels that disable an ingress route, and about names that another visible app claims, too.
 pub(super) fn warnings(view: &View, apps: &[PathId]) -> Vec<String> {
-    warnings_by_app(view, apps).into_values().flatten().collect()
+    let by_app = route_warnings(view, apps);
+    dns_warning(view, apps).into_iter().chain(by_app.values().flatten().map(ToString::to_string)).collect()
 }
 
-/// The same warnings for each of these apps, from one pass over all apps.
-pub(super) fn warnings_by_app<'a>(view: &View, apps: &'a [PathId]) -> BTreeMap<&'a PathId, Vec<String>> {
+/// The warnings about the routes of each of these apps, from one pass over all apps.
+pub(super) fn route_warnings<'a>(view: &View, apps: &'a [PathId]) -> BTreeMap<&'a PathId, Vec<RouteWarning>> {
     let mut warnings = BTreeMap::<_, Vec<_>>::new();
-    if let [id] = apps {
-        warnings.entry(id).or_default().extend(dns_warning(view, id));
-    }
-
     let mut claimants = BTreeMap::<&Claim, Vec<(&PathId, &Spec)>>::new();
     for id in apps {
         let Some((_, goal)) = view.run_spec(id) else { continue };
@@ -157,7 +155,7 @@ pub(super) fn warnings_by_app<'a>(view: &View, apps: &'a [PathId]) -> BTreeMap<&
             Some((*id, RouteWarning::Rival { app: id.to_string(), rival: other.to_string(), conflict }))
         });
         if let Some((id, warning)) = conflict {
-            warnings.entry(id).or_default().push(warning.to_string());
+            warnings.entry(id).or_default().push(warning);
         }
     }
     warnings

@@ -9,7 +9,7 @@ use model::overview::{Reservation, Reservations};
 use model::problems::{Problem, ProblemKind, Subject};
 
 use super::server::{Api, ApiRequest};
-use crate::logic::{self, ReservationState};
+use crate::logic::{self, ReservationUse};
 
 /// The other problems must not wait for a master that is down.
 const MASTER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -21,7 +21,7 @@ fn label<'a>(row: &'a Reservation, key: &str) -> Option<&'a str> {
 
 /// Whether an unused volume is diverged. Being unused decides a contest, which the logic may learn much later.
 fn is_diverged(record: &logic::Reservation) -> bool {
-    record.is_diverged() || record.standing == ReservationState::Contested
+    record.is_diverged() || record.standing == ReservationUse::Contested
 }
 
 impl Api {

@@ -15,7 +15,7 @@ use scheduling::Agent;
 use super::reservations::{ReservationState, Stage, reservations_of};
 use super::restore::{Adoption, Creation};
 use super::spec::{Constraint, Spec};
-use super::standing::ReservationState;
+use super::standing::ReservationUse;
 use super::state::{InstanceState, State};
 use super::{Effect, RequestError};
 
@@ -29,7 +29,7 @@ pub(super) fn awaited_backups(
     let mut known_uuids = Vec::new();
     for (id, reservation) in reservations_of(reservations, app) {
         known_uuids.push(id.uuid.to_string());
-        if reservation.standing == ReservationState::Lost {
+        if reservation.standing == ReservationUse::Lost {
             let mut ids = reservation.volumes.keys().map(|name| reservation.label(id).volume_id(name));
             awaited.extend(ids.find(|volume| backed_up.contains_key(volume)));
         }

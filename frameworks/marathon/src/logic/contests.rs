@@ -8,14 +8,14 @@ use api::PathId;
 
 use super::Effect;
 use super::reservations::{Reservation, ReservationId, Stage, reservations_of};
-use super::standing::{ReservationState, Transition};
+use super::standing::{ReservationUse, Transition};
 use super::state::{Goal, Phase, State};
 
 impl State {
     fn reservations_where(
         &self,
         app: &PathId,
-        applies: fn(ReservationState) -> bool,
+        applies: fn(ReservationUse) -> bool,
     ) -> Vec<(ReservationId, Reservation)> {
         let matching =
             reservations_of(&self.reservations, app).filter(|(_, record)| applies(record.standing));
@@ -24,7 +24,7 @@ impl State {
 
     fn count_active(&self, app: &PathId) -> usize {
         reservations_of(&self.reservations, app)
-            .filter(|(_, record)| record.standing == ReservationState::Active)
+            .filter(|(_, record)| record.standing == ReservationUse::Active)
             .count()
     }
 
@@ -34,11 +34,11 @@ impl State {
         claimant: &ReservationId,
         goal: &Goal,
         out: &mut Vec<Effect>,
-    ) -> ReservationState {
+    ) -> ReservationUse {
         let count = goal.count.number().unwrap_or(u32::MAX) as usize;
-        let holders = self.reservations_where(&claimant.app, ReservationState::has_place);
+        let holders = self.reservations_where(&claimant.app, ReservationUse::has_place);
         if holders.len() < count || holders.iter().any(|(id, _)| id == claimant) {
-            return ReservationState::Active;
+            return ReservationUse::Active;
         }
 
         let (proven, doubtful): (Vec<_>, Vec<_>) = holders.into_iter().partition(|(id, record)| {
@@ -52,18 +52,18 @@ impl State {
         let has_relaunched =
             proven.iter().any(|(id, record)| !self.precedes_restore(&record.instance_id(id)));
         if has_relaunched && proven.len() >= count {
-            return ReservationState::Diverged;
+            return ReservationUse::Diverged;
         }
 
         for (id, _) in &doubtful {
             self.transition(id, Transition::Contest, out);
         }
-        ReservationState::Active
+        ReservationUse::Active
     }
 
     /// Ends the contests of an app with `count` instances that the state of those instances decides.
     pub(super) fn settle_contests(&mut self, app: &PathId, count: usize, out: &mut Vec<Effect>) {
-        for (id, record) in self.reservations_where(app, |standing| standing == ReservationState::Contested) {
+        for (id, record) in self.reservations_where(app, |standing| standing == ReservationUse::Contested) {
             let Some(instance) = self.instance_on(&id, &record) else {
                 self.displace(&id, out);
                 continue;
@@ -85,13 +85,13 @@ impl State {
     pub(super) fn displace_skipped(&mut self, app: &PathId, count: usize, out: &mut Vec<Effect>) {
         let Some(point) = self.restore_point else { return };
         let has_new = reservations_of(&self.reservations, app).any(|(_, record)| {
-            record.standing == ReservationState::Active && record.created.millis() > point.backup_millis
+            record.standing == ReservationUse::Active && record.created.millis() > point.backup_millis
         });
         if !has_new || self.count_active(app) <= count {
             return;
         }
 
-        for (id, record) in self.reservations_where(app, ReservationState::is_kept) {
+        for (id, record) in self.reservations_where(app, ReservationUse::is_kept) {
             if record.created.millis() <= point.backup_millis {
                 self.displace(&id, out);
             }

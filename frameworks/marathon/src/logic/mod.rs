@@ -95,7 +95,7 @@ pub use restarts::{EndedInstance, Restarts, STABLE_AFTER};
 pub use restore::{Adoption, Creation, DiskRoots};
 pub use roles::{QuotaLimit, Quotas, RESIDENT_ROLE};
 pub use spec::{Count, SharedSpec, Spec};
-pub use standing::ReservationState;
+pub use standing::ReservationUse;
 pub use state::{
     App, AppState, ConfigId, Deployment, Failure, Goal, Group, Instance, InstanceState, LastOffer, PastGoal,
     Phase, Rollout, RolloutLimit, Settings, State, View,

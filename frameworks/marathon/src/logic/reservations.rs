@@ -18,7 +18,7 @@ use std::time::Duration;
 
 pub use api::ReservationId;
 use api::{InstanceId, PathId, Uuid, Version};
-use model::volumes::{MapContext, RestorePause};
+use model::volumes::{MapContext, VolumeBlock};
 use model::{AgentId, CowMap, Instant, Moment, TaskId, TaskState};
 use serde::{Deserialize, Serialize};
 
@@ -27,7 +27,7 @@ use super::event::{Agent, Status};
 use super::records::RecordChange;
 use super::resize::Growth;
 use super::spec::{PersistentVolumes, Spec};
-use super::standing::{ReservationState, Transition};
+use super::standing::{ReservationUse, Transition};
 use super::state::{ConfigId, Goal, Instance, InstanceState, State, Timer};
 use super::{Accepted, Effect};
 
@@ -63,7 +63,7 @@ pub struct Reservation {
     /// The config of that instance.
     pub config: ConfigId,
     #[serde(flatten)]
-    pub standing: ReservationState,
+    pub standing: ReservationUse,
     /// The app that its labels and persistence ids name, if it was restored to another one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<PathId>,
@@ -91,7 +91,7 @@ impl Reservation {
             stage: Stage::Requested,
             instance: id.uuid,
             config: goal.config,
-            standing: ReservationState::Active,
+            standing: ReservationUse::Active,
             origin: None,
         }
     }
@@ -99,7 +99,7 @@ impl Reservation {
     /// Whether it was out of reach when another one took its place, so that it may have the only trace of later writes.
     pub fn is_diverged(&self) -> bool {
         self.stage == Stage::Used
-            && matches!(self.standing, ReservationState::ReplacedAndLost | ReservationState::Diverged)
+            && matches!(self.standing, ReservationUse::ReplacedAndLost | ReservationUse::Diverged)
     }
 
     pub(super) fn apply(&mut self, transition: Transition) {
@@ -116,7 +116,7 @@ impl Reservation {
         &self,
         id: &ReservationId,
         context: &'a MapContext,
-    ) -> Option<&'a RestorePause> {
+    ) -> Option<&'a VolumeBlock> {
         self.volumes.keys().find_map(|name| context.held.get(&self.label(id).volume_id(name)))
     }
 
@@ -358,7 +358,7 @@ impl State {
     pub(super) fn mark_replaced(&mut self, app: &PathId, out: &mut Vec<Effect>) {
         let snapshot = self.reservations.clone();
         let active = reservations_of(&snapshot, app).filter(|(_, reservation)| {
-            reservation.standing.has_place() || reservation.standing == ReservationState::Lost
+            reservation.standing.has_place() || reservation.standing == ReservationUse::Lost
         });
         let (mut lost, present): (Vec<_>, Vec<_>) =
             active.partition(|(_, reservation)| reservation.standing.is_lost());
@@ -435,7 +435,7 @@ impl State {
         let snapshot = self.reservations.clone();
         let mut usable: Vec<_> = reservations_of(&snapshot, app)
             .filter(|(_, reservation)| {
-                reservation.is_usable(&goal.spec) && reservation.standing != ReservationState::Contested
+                reservation.is_usable(&goal.spec) && reservation.standing != ReservationUse::Contested
             })
             .collect();
 
@@ -458,7 +458,7 @@ impl State {
         let staying =
             usable.iter().filter(|(id, reservation)| is_stopping(id, reservation) == Some(false)).count();
         let undecided = reservations_of(&snapshot, app).filter(|(_, reservation)| {
-            matches!(reservation.standing, ReservationState::Lost | ReservationState::Contested)
+            matches!(reservation.standing, ReservationUse::Lost | ReservationUse::Contested)
         });
         // For an app on all agents, a lost agent no longer counts.
         let undecided = if goal.count.number().is_some() { undecided.count() } else { 0 };

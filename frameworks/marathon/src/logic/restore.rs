@@ -13,7 +13,7 @@ use super::event::Agent;
 use super::place::Candidate;
 use super::reservations::{Reservation, ReservationId, Stage, reservations_of};
 use super::reserved_offers::pick_disks_at;
-use super::standing::{ReservationState, Transition};
+use super::standing::{ReservationUse, Transition};
 use super::state::{Goal, State, View};
 use super::{Accepted, Effect, RequestError};
 
@@ -98,7 +98,7 @@ impl State {
         let record =
             Reservation::requested(now, &id, &goal, agent, self.settings.role_of(&goal.spec).clone());
         self.creations.insert(id.clone(), Some(roots));
-        self.insert_reservation(now, id, Reservation { standing: ReservationState::Replaced, ..record }, out);
+        self.insert_reservation(now, id, Reservation { standing: ReservationUse::Replaced, ..record }, out);
         self.offer_demand.requests.increase();
         Ok(Accepted { deployment: None, version: self.last_version })
     }

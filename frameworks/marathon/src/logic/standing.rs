@@ -3,10 +3,10 @@
 use api::Version;
 use serde::{Deserialize, Serialize};
 
-/// What a reservation is to its app. It changes only through [`ReservationState::after`].
+/// What a reservation is to its app. It changes only through [`ReservationUse::after`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(from = "StoredFlags", into = "StoredFlags")]
-pub enum ReservationState {
+pub enum ReservationUse {
     /// It has one of the app's places: an instance runs on it, or is about to.
     Active,
     /// It was active in a restored backup, but a newer one may have taken its place; see `contests`.
@@ -43,10 +43,10 @@ pub(super) enum Transition {
     Release(Version),
 }
 
-impl ReservationState {
+impl ReservationUse {
     /// The standing after a transition. One that doesn't apply changes nothing.
-    pub(super) fn after(self, transition: Transition) -> ReservationState {
-        use ReservationState::{
+    pub(super) fn after(self, transition: Transition) -> ReservationUse {
+        use ReservationUse::{
             Active, Contested, Diverged, Kept, KeptAndLost, Lost, Released, Replaced, ReplacedAndLost,
         };
         use Transition::{Confirm, Contest, Displace, Find, Lose, Release, Replace, Resume, ScaleAway};
@@ -69,26 +69,23 @@ impl ReservationState {
 
     /// Whether it counts towards the app's number of instances.
     pub fn has_place(self) -> bool {
-        matches!(self, ReservationState::Active | ReservationState::Contested)
+        matches!(self, ReservationUse::Active | ReservationUse::Contested)
     }
 
     /// Whether scaling up can resume it.
     pub fn is_kept(self) -> bool {
-        matches!(self, ReservationState::Kept(_))
+        matches!(self, ReservationUse::Kept(_))
     }
 
     pub fn is_lost(self) -> bool {
         matches!(
             self,
-            ReservationState::Lost | ReservationState::KeptAndLost(_) | ReservationState::ReplacedAndLost
+            ReservationUse::Lost | ReservationUse::KeptAndLost(_) | ReservationUse::ReplacedAndLost
         )
     }
 
     pub fn is_replaced(self) -> bool {
-        matches!(
-            self,
-            ReservationState::Replaced | ReservationState::ReplacedAndLost | ReservationState::Diverged
-        )
+        matches!(self, ReservationUse::Replaced | ReservationUse::ReplacedAndLost | ReservationUse::Diverged)
     }
 
     pub fn is_released(self) -> bool {
@@ -96,16 +93,12 @@ impl ReservationState {
     }
 
     pub(super) fn release_time(self) -> Option<Version> {
-        if let ReservationState::Released(time) = self { Some(time) } else { None }
+        if let ReservationUse::Released(time) = self { Some(time) } else { None }
     }
 
     /// The version of the goal that scaled it away.
     pub(super) fn scaled_away_by(self) -> Option<Version> {
-        if let ReservationState::Kept(goal) | ReservationState::KeptAndLost(goal) = self {
-            goal
-        } else {
-            None
-        }
+        if let ReservationUse::Kept(goal) | ReservationUse::KeptAndLost(goal) = self { goal } else { None }
     }
 }
 
@@ -130,35 +123,35 @@ struct StoredFlags {
     contested: bool,
 }
 
-impl From<StoredFlags> for ReservationState {
-    fn from(flags: StoredFlags) -> ReservationState {
+impl From<StoredFlags> for ReservationUse {
+    fn from(flags: StoredFlags) -> ReservationUse {
         match flags {
-            StoredFlags { released: Some(time), .. } => ReservationState::Released(time),
-            StoredFlags { replaced: true, lost: true, .. } => ReservationState::ReplacedAndLost,
-            StoredFlags { replaced: true, returned: true, .. } => ReservationState::Diverged,
-            StoredFlags { replaced: true, .. } => ReservationState::Replaced,
+            StoredFlags { released: Some(time), .. } => ReservationUse::Released(time),
+            StoredFlags { replaced: true, lost: true, .. } => ReservationUse::ReplacedAndLost,
+            StoredFlags { replaced: true, returned: true, .. } => ReservationUse::Diverged,
+            StoredFlags { replaced: true, .. } => ReservationUse::Replaced,
             StoredFlags { suspended: true, lost: true, .. } => {
-                ReservationState::KeptAndLost(flags.suspended_by)
+                ReservationUse::KeptAndLost(flags.suspended_by)
             }
-            StoredFlags { suspended: true, .. } => ReservationState::Kept(flags.suspended_by),
-            StoredFlags { lost: true, .. } => ReservationState::Lost,
-            StoredFlags { contested: true, .. } => ReservationState::Contested,
-            _ => ReservationState::Active,
+            StoredFlags { suspended: true, .. } => ReservationUse::Kept(flags.suspended_by),
+            StoredFlags { lost: true, .. } => ReservationUse::Lost,
+            StoredFlags { contested: true, .. } => ReservationUse::Contested,
+            _ => ReservationUse::Active,
         }
     }
 }
 
-impl From<ReservationState> for StoredFlags {
-    fn from(standing: ReservationState) -> StoredFlags {
+impl From<ReservationUse> for StoredFlags {
+    fn from(standing: ReservationUse) -> StoredFlags {
         StoredFlags {
             suspended: standing.is_replaced()
-                || matches!(standing, ReservationState::Kept(_) | ReservationState::KeptAndLost(_)),
+                || matches!(standing, ReservationUse::Kept(_) | ReservationUse::KeptAndLost(_)),
             suspended_by: standing.scaled_away_by(),
             lost: standing.is_lost(),
             replaced: standing.is_replaced(),
-            returned: standing == ReservationState::Diverged,
+            returned: standing == ReservationUse::Diverged,
             released: standing.release_time(),
-            contested: standing == ReservationState::Contested,
+            contested: standing == ReservationUse::Contested,
         }
     }
 }
@@ -190,20 +183,20 @@ mod tests {
     }
 
     /// Each standing, with the fields that are stored for it.
-    fn standings() -> Vec<(ReservationState, Vec<&'static str>)> {
+    fn standings() -> Vec<(ReservationUse, Vec<&'static str>)> {
         let time: Version = TIME.parse().unwrap();
         vec![
-            (ReservationState::Active, vec![]),
-            (ReservationState::Contested, vec!["contested"]),
-            (ReservationState::Lost, vec!["lost"]),
-            (ReservationState::Kept(None), vec!["suspended"]),
-            (ReservationState::Kept(Some(time)), vec!["suspended", "suspended_by"]),
-            (ReservationState::KeptAndLost(None), vec!["suspended", "lost"]),
-            (ReservationState::KeptAndLost(Some(time)), vec!["suspended", "suspended_by", "lost"]),
-            (ReservationState::Replaced, vec!["suspended", "replaced"]),
-            (ReservationState::ReplacedAndLost, vec!["suspended", "replaced", "lost"]),
-            (ReservationState::Diverged, vec!["suspended", "replaced", "returned"]),
-            (ReservationState::Released(time), vec!["released"]),
+            (ReservationUse::Active, vec![]),
+            (ReservationUse::Contested, vec!["contested"]),
+            (ReservationUse::Lost, vec!["lost"]),
+            (ReservationUse::Kept(None), vec!["suspended"]),
+            (ReservationUse::Kept(Some(time)), vec!["suspended", "suspended_by"]),
+            (ReservationUse::KeptAndLost(None), vec!["suspended", "lost"]),
+            (ReservationUse::KeptAndLost(Some(time)), vec!["suspended", "suspended_by", "lost"]),
+            (ReservationUse::Replaced, vec!["suspended", "replaced"]),
+            (ReservationUse::ReplacedAndLost, vec!["suspended", "replaced", "lost"]),
+            (ReservationUse::Diverged, vec!["suspended", "replaced", "returned"]),
+            (ReservationUse::Released(time), vec!["released"]),
         ]
     }
 
@@ -232,13 +225,13 @@ mod tests {
             // The right sides are the conditions that releases apply to the flags.
             let is_usable = !released && !lost && !replaced;
             assert_eq!(standing.is_released(), released, "{fields:?}");
-            assert_eq!(standing == ReservationState::Active, is_usable && !suspended, "{fields:?}");
+            assert_eq!(standing == ReservationUse::Active, is_usable && !suspended, "{fields:?}");
             assert_eq!(standing.is_kept(), is_usable && suspended, "{fields:?}");
             if released {
                 continue;
             }
             assert_eq!((standing.is_lost(), standing.is_replaced()), (lost, replaced), "{fields:?}");
-            assert_eq!(standing == ReservationState::Lost, lost && !replaced && !suspended, "{fields:?}");
+            assert_eq!(standing == ReservationUse::Lost, lost && !replaced && !suspended, "{fields:?}");
             assert_eq!(record.is_diverged(), replaced && (lost || returned), "{fields:?}");
             assert_eq!(standing.scaled_away_by().is_some(), suspended && has_goal && !replaced, "{fields:?}");
         }
@@ -257,7 +250,7 @@ mod tests {
                 let step = format!("{before:?} + {transition:?} = {after:?}");
                 assert!(!before.is_released() || after == before, "{step}");
                 assert!(!before.is_replaced() || after.is_replaced() || after.is_released(), "{step}");
-                assert!(before != ReservationState::Contested || !after.is_kept(), "{step}");
+                assert!(before != ReservationUse::Contested || !after.is_kept(), "{step}");
             }
         }
     }

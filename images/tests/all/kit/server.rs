@@ -78,8 +78,12 @@ impl Server {
         let certificates =
             CertificateDer::pem_file_iter(certificate).unwrap().map(|parsed| parsed.unwrap()).collect();
         let key = PrivateKeyDer::from_pem_file(key).unwrap();
-        let config =
-            ServerConfig::builder().with_no_client_auth().with_single_cert(certificates, key).unwrap();
+        let config = ServerConfig::builder_with_provider(x509::crypto_provider().into())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth()
+            .with_single_cert(certificates, key)
+            .unwrap();
         Self::listen(address, Some(Arc::new(config)), handler)
     }
 

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use axum::{Extension, Router};
-use background::{JoinSet, Loops};
+use background::Loops;
 use clap::{ArgMatches, Command};
 use cluster::{
     ClusterView, CreatedToken, Defaults, Handle, Layout, Membership, Service, ServiceConfig, Settings,

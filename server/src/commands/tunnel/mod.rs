@@ -10,7 +10,7 @@ use std::time::Duration;
 use authority::ServerAddress;
 use authority::client::{check_in, exchange, json_request};
 use authority::encryption::{HostReport, REPORT_PATH, Stage, tunnel_address};
-use background::{JoinSet, Loops, spawn_blocking};
+use background::Loops;
 use cluster::{ClusterView, Layout, Membership};
 use command_line::invocation::{CommandError, block_on, failed};
 use host::Host;

@@ -13,7 +13,7 @@ use authority::{
 use axum::Router;
 use axum::extract::State;
 use axum::routing::{get, post};
-use background::{JoinSet, Loops, spawn_blocking};
+use background::{Loops, spawn_blocking};
 use coordination::HostPort;
 use http::StatusCode;
 use model::error_chain;

@@ -15,7 +15,7 @@ use crate::logic::arrivals::awaited_backups;
 use crate::logic::reservations::{Reservation, ReservationId, Stage, has_data, reservations_of};
 use crate::logic::resize::exceeded_limit;
 use crate::logic::spec::Spec;
-use crate::logic::standing::ReservationState;
+use crate::logic::standing::ReservationUse;
 use crate::logic::state::{InstanceState, View};
 
 /// Why an instance waits for the agent that has its volumes.
@@ -135,8 +135,8 @@ impl View {
                 _ if self.instances.contains(&instance) => VolumeState::InUse,
                 standing if standing.is_lost() => VolumeState::Lost,
                 _ if reservation.stage == Stage::Requested => VolumeState::BeingCreated,
-                ReservationState::Replaced | ReservationState::Diverged => VolumeState::Replaced,
-                ReservationState::Kept(_) => VolumeState::Kept,
+                ReservationUse::Replaced | ReservationUse::Diverged => VolumeState::Replaced,
+                ReservationUse::Kept(_) => VolumeState::Kept,
                 _ => VolumeState::Waiting,
             };
 

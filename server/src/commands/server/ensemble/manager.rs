@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ::ensemble::{Config, Ensemble, status_of};
-use background::{JoinSet, Loops};
+use background::Loops;
 use cluster::{ClusterView, EnsembleMember, Handle, Storage};
 use model::limits::Usage;
 use model::problems::{Problem, Subject};
