@@ -9,6 +9,7 @@ use master::logic::{
     Subscription, WriteId,
 };
 use model::overview::OverlayNetwork;
+use model::problems::Unreadiness;
 use model::random::{SeededRng, uuid_text};
 use model::{AgentId, ExecutorId, FrameworkId, Instant, OfferId, TaskId, TaskState, Timestamp};
 use wire::link::{NetworkNeed, NetworkNeeds};
@@ -154,7 +155,7 @@ impl MasterFuzzer {
             pulls_from_servers: true,
             release: String::new(),
             proof: Default::default(),
-            problem: self.chance(5).then(|| "full".to_owned()),
+            problem: self.chance(5).then(|| Unreadiness::new("full")),
             incarnation: format!("{}", self.random.below(2)),
         }
     }
@@ -266,7 +267,7 @@ impl MasterFuzzer {
                 let since = self.chance(50).then_some(Timestamp::ZERO);
                 Event::LinkSilence { link, since }
             }
-            9 => Event::Pong { link, problem: self.chance(10).then(|| "full".to_owned()) },
+            9 => Event::Pong { link, problem: self.chance(10).then(|| Unreadiness::new("full")) },
             10 => {
                 let agent = self.agent();
                 let completed = (0..self.random.below(3)).map(|_| self.reported(&agent).0).collect();

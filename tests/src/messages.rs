@@ -7,6 +7,7 @@ use std::sync::Arc;
 use master::logic::{
     AgentRegistration, AgentReport, Event, LaunchId, LinkId, ReportedExecutor, ReportedTask,
 };
+use model::problems::Unreadiness;
 use model::{AgentId, ExecutorId, FrameworkId, Milli, Resource, Resources, TaskState};
 use wire::link::from_agent::Body;
 use wire::{link, v1};
@@ -17,7 +18,8 @@ pub fn event_of(link: LinkId, body: Body) -> Event {
         Body::Register(m) => {
             let info = m.agent.expect("agents send their description");
             let mut registration = registration(info, m.version, m.address, m.capabilities, m.incarnation);
-            (registration.problem, registration.runs_executors) = (m.problem, m.runs_executors);
+            registration.problem = Unreadiness::from_link(m.problem, m.is_disk_full);
+            registration.runs_executors = m.runs_executors;
             registration.enforces_policies = m.enforces_policies;
             registration.pulls_from_servers = m.pulls_from_servers;
             add_checkpointed(&mut registration, &m.checkpointed_resources);
@@ -27,7 +29,8 @@ pub fn event_of(link: LinkId, body: Body) -> Event {
             let info = m.agent.expect("agents send their description");
             let agent = AgentId::from(info.id.as_ref().expect("an agent that comes back has an id"));
             let mut registration = registration(info, m.version, m.address, m.capabilities, m.incarnation);
-            (registration.problem, registration.runs_executors) = (m.problem, m.runs_executors);
+            registration.problem = Unreadiness::from_link(m.problem, m.is_disk_full);
+            registration.runs_executors = m.runs_executors;
             registration.enforces_policies = m.enforces_policies;
             registration.pulls_from_servers = m.pulls_from_servers;
             add_checkpointed(&mut registration, &m.checkpointed_resources);
@@ -61,7 +64,7 @@ pub fn event_of(link: LinkId, body: Body) -> Event {
             Event::AgentHistory { link, agent: AgentId::new(m.agent_id), completed }
         }
         Body::NetworkNeeds(m) => Event::NetworkNeeds { link, needs: m.into() },
-        Body::Pong(m) => Event::Pong { link, problem: m.problem },
+        Body::Pong(m) => Event::Pong { link, problem: Unreadiness::from_link(m.problem, m.is_disk_full) },
         Body::OperationDone(m) => {
             let uuid = (*m.operation_uuid).try_into().expect("a uuid has 16 bytes");
             Event::OperationDone {

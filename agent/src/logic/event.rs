@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use model::problems::Unreadiness;
 use model::{AgentId, ContainerId, ExecutorId, FrameworkId};
 use runtime::CheckResults;
+
 pub use runtime::Exit as ExitStatus;
 use security::Caller;
 use wire::{link, v1};
@@ -119,7 +121,7 @@ pub enum Event {
     /// A problem that keeps the agent from running new tasks has appeared or gone.
     ProblemChanged {
         /// A sentence for operators.
-        problem: Option<String>,
+        problem: Option<Unreadiness>,
     },
     /// A container exceeds its disk quota, and quotas are enforced.
     DiskQuotaExceeded {

@@ -1,17 +1,18 @@
 //! Reports problems that keep the agent from running new tasks to the master.
 
+use model::problems::Unreadiness;
 use wire::link;
 
 use super::state::State;
 
 impl State {
     /// Logs and reports a problem when it appears and when it clears. Running tasks are not affected.
-    pub(super) fn set_problem(&mut self, problem: Option<String>) {
+    pub(super) fn set_problem(&mut self, problem: Option<Unreadiness>) {
         if self.problem == problem || self.shutdown.is_some() {
             return;
         }
         self.warn(match &problem {
-            Some(problem) => format!("This agent takes no new tasks: {problem}"),
+            Some(problem) => format!("This agent takes no new tasks: {}", problem.text),
             None => "This agent takes new tasks again".to_owned(),
         });
         self.problem = problem;
@@ -32,6 +33,15 @@ impl State {
     /// Builds a pong with the current problem, and marks that problem as reported.
     pub(super) fn pong(&mut self, sequence: u64) -> link::Pong {
         self.reported_problem.clone_from(&self.problem);
-        link::Pong { sequence, problem: self.problem.clone() }
+        link::Pong { sequence, problem: self.problem_text(), is_disk_full: self.is_disk_full() }
+    }
+
+    pub(super) fn problem_text(&self) -> Option<String> {
+        self.problem.as_ref().map(|problem| problem.text.clone())
+    }
+
+    /// `None` without a problem.
+    pub(super) fn is_disk_full(&self) -> Option<bool> {
+        self.problem.as_ref().map(|problem| problem.is_disk_full)
     }
 }

@@ -83,7 +83,13 @@ impl State {
             }
             Body::Ping(ping) => self.ping(link, &ping),
             Body::Shutdown(shutdown) => {
-                self.start_shutdown(Initiator::Master { keeps_id: shutdown.keeps_id }, shutdown.message);
+                // A master up to 4c2d514bd says it only in its text.
+                let is_gone =
+                    shutdown.is_gone.unwrap_or_else(|| shutdown.message.contains("was marked gone"));
+                self.start_shutdown(
+                    Initiator::Master { keeps_id: shutdown.keeps_id, is_gone },
+                    shutdown.message,
+                );
             }
             Body::RunTask(run) => self.run_task(*run),
             Body::RunTasks(run) => self.run_tasks(*run),
@@ -224,7 +230,8 @@ impl State {
                 checkpointed_resources: self.operations.checkpointed(),
                 incarnation: settings.incarnation.clone(),
                 protocol: link::PROTOCOL_VERSION,
-                problem: self.problem.clone(),
+                problem: self.problem_text(),
+                is_disk_full: self.is_disk_full(),
                 runs_executors: true,
                 enforces_policies: true,
                 pulls_from_servers: true,
@@ -252,7 +259,8 @@ impl State {
             epoch: self.epoch,
             protocol: link::PROTOCOL_VERSION,
             completed,
-            problem: self.problem.clone(),
+            problem: self.problem_text(),
+            is_disk_full: self.is_disk_full(),
             runs_executors: true,
             enforces_policies: true,
             pulls_from_servers: true,

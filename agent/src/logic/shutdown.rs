@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use model::problems::Unreadiness;
 use model::{ContainerId, TaskState};
 use wire::link;
 use wire::v1::task_status::Reason;
@@ -21,7 +22,7 @@ pub(super) enum Initiator {
     /// The agent unregisters from the master.
     Operator,
     /// With `keeps_id`, the next start registers with the same id.
-    Master { keeps_id: bool },
+    Master { keeps_id: bool, is_gone: bool },
 }
 
 impl State {
@@ -48,6 +49,11 @@ impl State {
         record.is_some_and(|record| !record.is_of_client() && !record.has_ended())
     }
 
+    /// Whether the master has ordered the shutdown because the agent was marked gone.
+    pub fn is_marked_gone(&self) -> bool {
+        self.shutdown.as_ref().is_some_and(|shutdown| shutdown.is_gone)
+    }
+
     /// Whether the agent is shutting down in order to unregister.
     pub(super) fn is_leaving(&self) -> bool {
         self.shutdown.as_ref().is_some_and(|shutdown| shutdown.unregister)
@@ -72,8 +78,9 @@ impl State {
         }
         let deadline = self.now + self.settings.shutdown_grace + SHUTDOWN_MARGIN;
         let unregister = matches!(initiator, Initiator::Operator);
-        let keeps_id = matches!(initiator, Initiator::Master { keeps_id: true });
-        self.shutdown = Some(ShutdownState { keeps_id, unregister, why, deadline, ended: None });
+        let keeps_id = matches!(initiator, Initiator::Master { keeps_id: true, .. });
+        let is_gone = matches!(initiator, Initiator::Master { is_gone: true, .. });
+        self.shutdown = Some(ShutdownState { keeps_id, is_gone, unregister, why, deadline, ended: None });
         for run in self.executors().map(|executor| executor.run.clone()).collect::<Vec<_>>() {
             self.shut_down_executor(&run, BY);
         }
@@ -100,7 +107,7 @@ impl State {
         if (is_busy || awaits_acknowledgements) && self.now < shutdown.deadline {
             if shutdown.unregister {
                 // Reporting a problem makes the master stop offering this agent, where launches would be dropped.
-                self.problem.get_or_insert_with(|| "it is leaving the cluster".to_owned());
+                self.problem.get_or_insert_with(|| Unreadiness::new("it is leaving the cluster"));
                 self.report_problem();
             }
             return;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use model::problems::Unreadiness;
 use model::random::SeededRng;
 use model::{
     AgentId, ContainerId, ExecutorId, FrameworkId, Instant, Milli, Moment, Resources, TaskId, TaskState,
@@ -311,6 +312,7 @@ pub(super) enum AfterCheckpoint {
 pub(super) struct ShutdownState {
     /// Whether the next start registers with the same id.
     pub(super) keeps_id: bool,
+    pub(super) is_gone: bool,
     /// Whether to unregister from the master.
     pub(super) unregister: bool,
     /// Reason for the log.
@@ -363,9 +365,9 @@ pub struct State {
     pub(super) completion_retry_due: Option<Instant>,
     pub(super) disk_used: f64,
     /// The problem that keeps the agent from running new tasks, as a sentence for operators.
-    pub(super) problem: Option<String>,
+    pub(super) problem: Option<Unreadiness>,
     /// The problem as last reported to the master.
-    pub(super) reported_problem: Option<String>,
+    pub(super) reported_problem: Option<Unreadiness>,
     /// The latest request for overlay networks, once the service has made one.
     pub(super) network_needs: Option<link::NetworkNeeds>,
     pub(super) counts: Counts,

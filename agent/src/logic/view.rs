@@ -55,7 +55,7 @@ impl State {
             pending_operations: self.operations.queue.clone(),
             agent: self.agent.clone(),
             registered: self.registered_link().is_some(),
-            problem: self.problem.clone(),
+            problem: self.problem_text(),
             drain: self.drain,
             frameworks: self.frameworks.clone(),
             completed_frameworks: self.completed_frameworks.clone(),

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use api::stored_logs::LogQuery;
 use background::{JoinHandle, Loops, spawn_blocking};
+use model::problems::Unreadiness;
 use model::{AgentId, ContainerId};
 use serving::clock;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -154,7 +155,7 @@ pub(crate) struct EventSources {
     /// Container events and executor disconnections: only a few for each, so unbounded.
     pub(crate) containers: mpsc::UnboundedReceiver<Event>,
     /// The problem that keeps the agent from running new tasks, if any.
-    pub(crate) problem: watch::Receiver<Option<String>>,
+    pub(crate) problem: watch::Receiver<Option<Unreadiness>>,
     /// The operator shuts the agent down for good.
     pub(crate) shut_down: mpsc::Receiver<()>,
     /// The process is being stopped.
@@ -386,8 +387,7 @@ impl EventLoop {
             End::Exit { clean: false, why } => Err(AgentError::Ended(why)),
             End::Exit { clean: true, why } => {
                 tracing::info!("exiting: {why}");
-                // Only the text of the master's order tells a removal from maintenance.
-                self.gone.send_replace(why.contains("was marked gone"));
+                self.gone.send_replace(self.state.is_marked_gone());
                 Ok(())
             }
             End::Stop => Ok(()),

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use atomic_file::{AtomicFile, Durability};
-use background::{Loops, run_blocking, spawn_blocking};
+use background::{Loops, run_blocking};
 use model::error_chain;
-use model::problems::{Problem, ProblemKind, Subject};
+use model::problems::{Problem, ProblemKind, Subject, Unreadiness};
 use network::{NetworkCheck, NetworkManager};
 use runtime::{ContainerId, ContainerSpec, Controller, LaunchError, Runtime, Stdin};
 use tokio::sync::watch;
@@ -38,11 +38,12 @@ type Refusal = Option<String>;
 
 /// Follows the `first` reason to refuse tasks, or else the `second`, for as long as the result is read.
 pub(super) fn either_refusal(
-    mut first: watch::Receiver<Refusal>,
+    mut first: watch::Receiver<Option<Unreadiness>>,
     second: Option<watch::Receiver<Refusal>>,
-) -> watch::Receiver<Refusal> {
+) -> watch::Receiver<Option<Unreadiness>> {
     let Some(mut second) = second else { return first };
-    let (combined, receiver) = watch::channel(first.borrow().clone().or_else(|| second.borrow().clone()));
+    let (combined, receiver) =
+        watch::channel(first.borrow().clone().or_else(|| second.borrow().as_ref().map(Unreadiness::new)));
     Loops::start_detached("readiness reports", async move {
         loop {
             tokio::select! {
@@ -50,7 +51,7 @@ pub(super) fn either_refusal(
                 Ok(()) = second.changed() => {}
                 () = combined.closed() => return,
             }
-            let refusal = first.borrow().clone().or_else(|| second.borrow().clone());
+            let refusal = first.borrow().clone().or_else(|| second.borrow().as_ref().map(Unreadiness::new));
             combined.send_if_modified(|current| std::mem::replace(current, refusal) != *current);
         }
     });
@@ -93,7 +94,7 @@ impl HostCheck {
     /// Starts the checks. The returned receiver holds their reason to refuse tasks.
     pub(super) fn start(
         self,
-        disk_refusal: watch::Receiver<Refusal>,
+        disk_refusal: watch::Receiver<Option<Unreadiness>>,
         loops: &mut Loops,
     ) -> watch::Receiver<Refusal> {
         let (sender, refusal) = watch::channel(None);
@@ -105,7 +106,7 @@ impl HostCheck {
     fn repeat(
         self,
         refusal: watch::Sender<Refusal>,
-        disk_refusal: watch::Receiver<Refusal>,
+        disk_refusal: watch::Receiver<Option<Unreadiness>>,
     ) -> impl Future<Output = Infallible> {
         let mut check = Box::new(self);
         async move {

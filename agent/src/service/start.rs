@@ -10,6 +10,7 @@ use coordination::LeaderDetector;
 use futures_util::future::BoxFuture;
 use images::{DockerConfig, ImagePolicy, ImageStore, StoreConfig};
 use model::ContainerId;
+use model::problems::Unreadiness;
 use model::random::{uuid_text, uuid_v4};
 use serving::clock;
 use tokio::net::TcpListener;
@@ -167,6 +168,22 @@ pub async fn start_with(
     begin(config, detector, parts, frontend, Box::new(())).await
 }
 
+/// Starts all tasks that watch the disks. Returns why the disks keep the agent from taking tasks, if they do.
+fn watch_disks(
+    config: &Config,
+    prepuller: Option<&Prepuller>,
+    context: AgentContext,
+    collector: Collector,
+    helpers: &mut Loops,
+    disk_loops: &mut Loops,
+) -> watch::Receiver<Option<Unreadiness>> {
+    let relief = prepuller
+        .map(|pulls| Reclaimer::start(config, collector, pulls.provisioner(), context.policy.now().grants));
+    let failure = watch_disk_usage(config, prepuller, context, disk_loops);
+    let problem = watch_free_space(config, failure, relief, prepuller.map(Prepuller::disk_guard), helpers);
+    either_refusal(problem, Some(probe_work_dir(config, disk_loops)))
+}
+
 /// Starts the tasks that guard the disks, measure single tasks, and look for missing volumes.
 /// Returns a receiver with the failure of a volume's disk, if any. Tests have no `prepuller`, and get fewer tasks.
 fn watch_disk_usage(
@@ -253,20 +270,9 @@ async fn begin(
     let volumes = super::named_volumes::NamedVolumes::new(&paths).watch(context.reader.clone(), &mut helpers);
     let (garbage, garbage_out) = mpsc::unbounded_channel();
     let collector = Collector { reader: context.reader.clone(), jobs: garbage.clone() };
-    let relief = prepuller
-        .as_ref()
-        .map(|pulls| Reclaimer::start(&config, collector, pulls.provisioner(), context.policy.now().grants));
     let mut disk_loops = Loops::default();
-    let failure = watch_disk_usage(&config, prepuller.as_deref(), context, &mut disk_loops);
-    let problem = watch_free_space(
-        &config,
-        failure,
-        relief,
-        prepuller.as_deref().map(Prepuller::disk_guard),
-        &mut helpers,
-    );
-    let failed_write = probe_work_dir(&config, &mut disk_loops);
-    let problem = either_refusal(problem, Some(failed_write));
+    let problem =
+        watch_disks(&config, prepuller.as_deref(), context, collector, &mut helpers, &mut disk_loops);
 
     if let Some(sharing) = image_sharing {
         helpers.start("image sharing", sharing.run(problem.clone()));

@@ -208,7 +208,9 @@ async fn master_can_shut_down_an_agent() {
     let mut set = TestAgent::new().await;
     let mut agent = set.agent().await;
     set.master.register().await;
-    set.master.send(link::Shutdown { message: "the machine is down".to_owned(), keeps_id: false }).await;
+    set.master
+        .send(link::Shutdown { message: "the machine is down".to_owned(), keeps_id: false, is_gone: None })
+        .await;
     agent.ended().await.unwrap();
 }
 
@@ -218,7 +220,10 @@ async fn pings_are_answered() {
     let agent = set.agent().await;
     set.master.register().await;
     set.master.send(link::Ping { sequence: 9, connected: true, unix_secs: None }).await;
-    assert!(matches!(set.master.receive().await, Body::Pong(link::Pong { sequence: 9, problem: None })));
+    assert!(matches!(
+        set.master.receive().await,
+        Body::Pong(link::Pong { sequence: 9, problem: None, is_disk_full: None })
+    ));
     let id = agent.agent_id().borrow().clone();
     assert_eq!(id.unwrap().as_str(), "A-S0");
     agent.stop().await.unwrap();

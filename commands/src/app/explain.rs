@@ -1,16 +1,17 @@
 //! `tepui app explain`: explains why instances of an app don't run, and what to do.
 
 use api::PathId;
+use api::definition::Definition;
 use clap::{ArgMatches, Command};
 use client::{App, Details, Marathon, Queue, Queued, decoration};
 use command_line::connection::{Connection, MarathonClientFlags};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, run_async};
 use command_line::print::{self, TextTable, visible};
-use routing::warning::RouteWarning;
 use sdk::explanation::Explanation;
 use serde_json::{Value, json};
 use stack::logic::health::status;
+use stack::logic::network::routes::routes_of;
 use stack::read::feed::Feed;
 
 use super::{app_argument, app_or_service, listeners, offers, reported, traffic};
@@ -61,9 +62,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let (mut problems, requests) =
             tokio::join!(Box::pin(reported::by_hosts(flags, &id)), traffic::fetch(&marathon, &id));
         // Marathon and the gateways both report a closed route.
-        for remedy in &explained.remedies {
-            if let Some(RouteWarning::Closed { problem, .. }) = RouteWarning::decode(remedy) {
-                problems.retain(|reported| !reported.contains(&problem));
+        for problem in routes_of(&Definition::of_app(&app.json)).iter().flat_map(|routes| &routes.problems) {
+            if explained.remedies.iter().any(|remedy| remedy.contains(problem)) {
+                problems.retain(|reported| !reported.contains(problem));
             }
         }
 

@@ -60,7 +60,7 @@ impl Marathon {
 
     /// The changes that sending all definitions of `body` would make, or the reasons why they would be refused.
     pub async fn dry_run_all(&self, body: &Value, force: bool) -> Result<Result<StackDiff, Vec<Rejected>>> {
-        self.plan(body, &format!("force={force}")).await
+        self.plan(body, &format!("force={force}&embed=routeWarnings")).await
     }
 
     /// Like [`Marathon::dry_run_all`], and fills in each [`Diff::blocker`].

@@ -1,11 +1,15 @@
-//! Marathon's warnings about routes. Its API lists them as plain strings, so their text is a wire format.
+//! Marathon's warnings about routes. Its API lists them as plain strings, and a dry run adds their meaning if it is asked
+//! to. Clients up to 4c2d514bd parse the text, so that must not change.
 
 use std::fmt;
+
+use serde::{Deserialize, Serialize};
 
 const CLOSED: &str = "the gateway closes a route of ";
 const RIVAL: &str = " both claim ";
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub enum RouteWarning {
     /// A label disables a route.
     Closed { app: String, problem: String },
@@ -14,7 +18,7 @@ pub enum RouteWarning {
 }
 
 impl RouteWarning {
-    /// Decodes a warning of Marathon; `None` if it is about something else.
+    /// Decodes a warning of a Marathon up to 4c2d514bd; `None` if it is about something else.
     pub fn decode(text: &str) -> Option<RouteWarning> {
         if let Some(rest) = text.strip_prefix(CLOSED) {
             let (app, problem) = rest.split_once(": ")?;

@@ -169,8 +169,7 @@ pub(super) fn finish_removal(state: &mut State, agent: &AgentId, cause: RemovalR
             RemovalReason::Replaced => state.counters.increment(CounterName::RemovalsRegistered),
             RemovalReason::Unregistered => state.counters.increment(CounterName::RemovalsUnregistered),
             RemovalReason::MachineDown => {
-                let message = agents::MACHINE_DOWN.to_owned();
-                state.send_to_agent(agent, link::Shutdown { message, keeps_id: true });
+                state.send_to_agent(agent, agents::machine_down());
             }
         }
     }
@@ -189,7 +188,7 @@ pub(super) fn finish_gone(state: &mut State, agent: &AgentId, at: Timestamp, cal
     state.agents.mark_gone(agent, at);
     state.effects.extend(call.map(|call| Effect::Answer { call, outcome: Ok(()) }));
     let message = format!("Agent '{agent}' was marked gone by an operator: {}", agents::GONE_HINT);
-    state.send_to_agent(agent, link::Shutdown { message, keeps_id: true });
+    state.send_to_agent(agent, link::Shutdown { message, keeps_id: true, is_gone: Some(true) });
     let update = StatusUpdate::new(TaskState::GoneByOperator, Reason::AgentRemovedByOperator, MARKED_GONE);
     complete_unreachable_tasks(state, agent, &update);
     if state.agents.contains(agent) {

@@ -37,7 +37,7 @@ pub(super) fn register(state: &mut State, link: LinkId, registration: AgentRegis
         return refuse(state, link, LINK_TAKEN);
     }
     if state.is_machine_down(&registration.info.hostname, &registration.address) {
-        return shut_down(state, link, MACHINE_DOWN.to_owned());
+        return shut_down(state, link, machine_down());
     }
 
     if let Some(pending_agent) = state.writes.at_address(&registration.address).cloned() {
@@ -102,12 +102,12 @@ pub(super) fn reregister(state: &mut State, link: LinkId, agent: AgentId, report
 
     if state.agents.gone().contains_key(&agent) {
         let message = format!("Agent '{agent}' was marked gone: {GONE_HINT}");
-        return shut_down(state, link, message);
+        return shut_down(state, link, link::Shutdown { message, keeps_id: true, is_gone: Some(true) });
     }
     if state.is_machine_down(&report.registration.info.hostname, &report.registration.address) {
         // The agent was disconnected when its machine went down, or the leader changed before it was removed.
         agent_removal::remove_from_down_machine(state, &agent);
-        return shut_down(state, link, MACHINE_DOWN.to_owned());
+        return shut_down(state, link, machine_down());
     }
     if state.writes.is_changing(&agent) {
         return join_reregistration(state, &agent, link, report);
@@ -422,9 +422,13 @@ fn refuse(state: &mut State, link: LinkId, message: impl Into<String>) {
     close_link(state, link, link::Refused { message }.into());
 }
 
-fn shut_down(state: &mut State, link: LinkId, message: String) {
-    tracing::warn!(link = link.0, "agent must shut down: {message}");
-    close_link(state, link, link::Shutdown { message, keeps_id: true }.into());
+fn shut_down(state: &mut State, link: LinkId, order: link::Shutdown) {
+    tracing::warn!(link = link.0, "agent must shut down: {}", order.message);
+    close_link(state, link, order.into());
+}
+
+pub(super) fn machine_down() -> link::Shutdown {
+    link::Shutdown { message: MACHINE_DOWN.to_owned(), keeps_id: true, is_gone: Some(false) }
 }
 
 /// Sends the last message over a link and closes it.

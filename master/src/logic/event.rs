@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use model::problems::Unreadiness;
 use model::{AgentId, ExecutorId, FrameworkId, OfferId, TaskId, TaskState, Timestamp};
 use security::Caller;
 use wire::link::NetworkNeeds;
@@ -89,7 +90,7 @@ pub enum Event {
     Pong {
         link: LinkId,
         /// The reason why the agent can't run new tasks, if any.
-        problem: Option<String>,
+        problem: Option<Unreadiness>,
     },
     /// The problems of an agent's host have changed.
     HostProblems { link: LinkId, problems: Vec<model::problems::Problem> },

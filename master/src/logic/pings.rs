@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use model::problems::Unreadiness;
 use model::{AgentId, Moment, TaskState};
 use wire::link;
 use wire::v1::task_status::Reason;
@@ -10,8 +11,8 @@ use super::ids::LinkId;
 use super::state::State;
 use super::status::StatusUpdate;
 use super::timers::Timer;
-use super::unreachable_queue::UnreachableQueue;
-use super::{endpoints, offers, problems, unreachable_queue};
+use super::unreachable_queue::{self, UnreachableQueue};
+use super::{endpoints, offers, problems};
 
 /// Failure detection of agents.
 #[derive(Debug, Default)]
@@ -89,7 +90,7 @@ pub(super) fn on_ping_timeout(state: &mut State, agent: &AgentId, generation: u6
 }
 
 /// Handles the response to a ping, which may report a changed problem of the agent.
-pub(super) fn on_pong(state: &mut State, link: LinkId, problem: Option<String>) {
+pub(super) fn on_pong(state: &mut State, link: LinkId, problem: Option<Unreadiness>) {
     let Some(agent) = state.agents.on_link(link).cloned() else { return };
     mark_responding(state, &agent);
     problems::report(state, &agent, problem);

@@ -1,6 +1,6 @@
 //! Problems of agents, for operators: agents that can't run new tasks, don't respond or are lost.
 
-use model::problems::{Problem, ProblemKind};
+use model::problems::{Problem, ProblemKind, Unreadiness};
 use model::{AgentId, Timestamp};
 
 use super::ids::LinkId;
@@ -8,15 +8,12 @@ use super::state::State;
 use super::tables::AgentProblem;
 use super::{endpoints, offers};
 
-/// Marks a lack of space in an agent's reason to refuse tasks. A failed disk may have the same kinds of host problems.
-const FULL_DISK_MARK: &str = " is full: ";
-
 impl State {
     /// Whether a connected agent refuses some or all tasks for lack of space. Its replicas wait for it.
     pub(super) fn has_full_disk(&self, agent: &AgentId) -> bool {
         let connected = self.agents.get(agent).filter(|row| row.link.is_some());
         let problem = connected.and_then(|row| row.reported_problem.as_ref());
-        problem.is_some_and(|problem| problem.text.contains(FULL_DISK_MARK)) || self.is_low_on_disk(agent)
+        problem.is_some_and(|problem| problem.is_disk_full) || self.is_low_on_disk(agent)
     }
 
     /// Whether an agent takes only tasks whose volumes it has, because its disk is below `--min_free_disk`.
@@ -37,22 +34,27 @@ pub(super) fn on_host_problems(state: &mut State, link: LinkId, problems: Vec<Pr
 
 /// Stores the reported reason why an agent can't run new tasks. Meanwhile its resources are not offered, unless it is
 /// [low on disk](State::is_low_on_disk).
-pub(super) fn report(state: &mut State, agent: &AgentId, problem: Option<String>) {
+pub(super) fn report(state: &mut State, agent: &AgentId, problem: Option<Unreadiness>) {
     let Some(row) = state.agents.get(agent) else { return };
     let previous = row.reported_problem.as_ref();
     let address = &row.facts.address;
-    if previous.map(|previous| &previous.text) == problem.as_ref() {
+    if previous.map(|previous| &previous.text) == problem.as_ref().map(|problem| &problem.text) {
         return;
     }
     match &problem {
-        Some(problem) => tracing::warn!(agent_id = %agent, %address, "agent gets no new tasks: {problem}"),
+        Some(problem) => {
+            tracing::warn!(agent_id = %agent, %address, "agent gets no new tasks: {}", problem.text);
+        }
         None => tracing::info!(agent_id = %agent, %address, "agent gets new tasks again"),
     }
     let since = previous.map_or(state.now.wall, |previous| previous.since);
     if problem.is_some() {
         offers::rescind_of_agent(state, agent);
     }
-    state.agents.update(agent, |row| row.reported_problem = problem.map(|text| AgentProblem { since, text }));
+    state.agents.update(agent, |row| {
+        row.reported_problem =
+            problem.map(|Unreadiness { text, is_disk_full }| AgentProblem { since, text, is_disk_full });
+    });
     state.changed_agents.insert(agent.clone());
     state.allocator.request_round();
 }
@@ -146,7 +148,7 @@ mod tests {
                 release: String::new(),
                 incarnation: "i".to_owned(),
                 proof: Default::default(),
-                problem: problem.map(str::to_owned),
+                problem: Unreadiness::from_link(problem.map(str::to_owned), None),
             };
             cluster.give(Event::AgentRegisters { link: LinkId(1), registration: Box::new(registration) });
             cluster
@@ -173,7 +175,10 @@ mod tests {
         }
 
         fn pong(&mut self, problem: Option<&str>) -> (usize, usize) {
-            self.give(Event::Pong { link: LinkId(1), problem: problem.map(str::to_owned) })
+            self.give(Event::Pong {
+                link: LinkId(1),
+                problem: Unreadiness::from_link(problem.map(str::to_owned), None),
+            })
         }
 
         fn tick(&mut self) -> (usize, usize) {

@@ -3,6 +3,7 @@
 use std::mem::take;
 use std::sync::Arc;
 
+use model::problems::Unreadiness;
 use model::{ExecutorId, FrameworkId, Resources, TaskId, TaskState};
 use wire::v1;
 
@@ -37,7 +38,7 @@ pub struct AgentRegistration {
     /// Verified principal and certificate of the agent.
     pub proof: PeerAuthentication,
     /// The reason why the agent can't run new tasks, if any.
-    pub problem: Option<String>,
+    pub problem: Option<Unreadiness>,
 }
 
 /// Report of an agent that registers again.

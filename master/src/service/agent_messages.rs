@@ -5,12 +5,11 @@ use std::net::SocketAddr;
 
 use model::named_volumes::{VolumePath, is_volume_id};
 use model::networks::MAX_HOST_ADDRESSES;
-use model::problems::MAX_FAILED_PROBES;
+use model::problems::{MAX_FAILED_PROBES, Unreadiness};
 use model::{AgentId, ExecutorId, FrameworkId, TaskState};
 use security::access::AccessRecord;
-use wire::InvalidInput;
-use wire::link;
 use wire::link::from_agent::Body;
+use wire::{InvalidInput, link};
 
 use super::registration;
 use crate::logic::{Event, HeldImages, LaunchId, LinkId, MAX_NETWORKS, check_tracker_message};
@@ -27,7 +26,10 @@ const MAX_VOLUMES: usize = 100_000;
 /// Converts a message. None if it needs no event; the error says why the message is invalid.
 pub fn event(link: LinkId, body: Option<Body>) -> Result<Option<Event>, InvalidInput> {
     Ok(Some(match body {
-        Some(Body::Pong(pong)) => Event::Pong { link, problem: pong.problem.map(registration::shorten) },
+        Some(Body::Pong(pong)) => Event::Pong {
+            link,
+            problem: Unreadiness::from_link(pong.problem.map(registration::shorten), pong.is_disk_full),
+        },
         Some(Body::Unregister(_)) => Event::AgentUnregisters { link },
         Some(Body::Status(status)) => update(link, status)?,
         Some(Body::ExecutorEnded(message)) => {

@@ -6,11 +6,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use model::problems::Unreadiness;
 use model::{AgentId, ExecutorId, FrameworkId, Resources, TaskState};
 use security::Certificate;
 use wire::link::from_agent::Body;
-use wire::link::{self, ProtocolVersionError};
-use wire::link::{Register, Reregister};
+use wire::link::{self, ProtocolVersionError, Register, Reregister};
 use wire::v1;
 
 use super::shared_descriptions::{decode_first, decode_task};
@@ -118,6 +118,7 @@ fn reregister(message: Reregister, tasks: &[&[u8]]) -> Result<RegistrationMessag
         incarnation: message.incarnation,
         protocol: message.protocol,
         problem: message.problem,
+        is_disk_full: message.is_disk_full,
         runs_executors: message.runs_executors,
         enforces_policies: message.enforces_policies,
         pulls_from_servers: message.pulls_from_servers,
@@ -235,7 +236,7 @@ fn new_registration(message: Register) -> Result<AgentRegistration, Registration
         pulls_from_servers: message.pulls_from_servers,
         incarnation,
         proof: PeerAuthentication::default(),
-        problem: message.problem.map(shorten),
+        problem: Unreadiness::from_link(message.problem.map(shorten), message.is_disk_full),
     })
 }
 

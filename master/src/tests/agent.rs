@@ -44,6 +44,7 @@ pub fn register(hostname: &str) -> link::Register {
         incarnation: format!("first start of {hostname}"),
         protocol: link::PROTOCOL_VERSION,
         problem: None,
+        is_disk_full: None,
         runs_executors: true,
         enforces_policies: true,
         pulls_from_servers: true,
@@ -99,7 +100,10 @@ impl Agent {
                         // If the link has ended meanwhile, the next read reports that.
                         let _ = self
                             .outgoing
-                            .send(link::Pong { sequence: ping.sequence, problem: None }.into())
+                            .send(
+                                link::Pong { sequence: ping.sequence, problem: None, is_disk_full: None }
+                                    .into(),
+                            )
                             .await;
                     }
                     Some(from_master::Body::TellHistory(_)) => {}

@@ -351,7 +351,8 @@ async fn invalid_registrations_are_refused_with_a_reason() {
         assert!(refused.message.contains(needle), "{needle}: {}", refused.message);
         assert!(agent.message().await.is_none());
     }
-    let mut other = Agent::open(to, link::Pong { sequence: 1, problem: None }).await.unwrap();
+    let mut other =
+        Agent::open(to, link::Pong { sequence: 1, problem: None, is_disk_full: None }).await.unwrap();
     assert!(matches!(other.message().await.unwrap().body, Some(from_master::Body::Refused(_))));
 
     let other = link::Reregister { protocol: 99, ..agent::reregister("a1", "some-S0") };
@@ -405,7 +406,7 @@ async fn invalid_statuses_are_ignored() {
     }
     agent.send(agent::register("a2")).await;
     agent.send(link::FromAgent { body: None }).await;
-    agent.send(link::Pong { sequence: 77, problem: None }).await;
+    agent.send(link::Pong { sequence: 77, problem: None, is_disk_full: None }).await;
     let page = get(to, "/slaves").await.json();
     assert_eq!(page["slaves"][0]["active"], true);
     assert_eq!(get(to, "/tasks").await.json()["tasks"], Value::Array(Vec::new()));

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ::marathon::logic::{
-    Effect, Event, InstanceId, RecordChange, ReservationState, Settings, State, StoredState,
+    Effect, Event, InstanceId, RecordChange, ReservationUse, Settings, State, StoredState,
 };
 use master::logic::SchedulerEvent;
 use model::{FrameworkId, Instant};
@@ -78,8 +78,8 @@ impl Simulation {
         }
         if self.mutation == Some(Mutation::SurplusIsScaledAway) {
             for reservation in stored.reservations.values_mut() {
-                if matches!(reservation.standing, ReservationState::Contested | ReservationState::Diverged) {
-                    reservation.standing = ReservationState::Active;
+                if matches!(reservation.standing, ReservationUse::Contested | ReservationUse::Diverged) {
+                    reservation.standing = ReservationUse::Active;
                 }
             }
         }

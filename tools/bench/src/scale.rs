@@ -225,7 +225,7 @@ async fn agent(number: usize, shared: Shared) -> Result<()> {
                 shared.admitted.send(()).await?;
             }
             Some(from_master::Body::Ping(ping)) => {
-                let pong = Pong { sequence: ping.sequence, problem: None };
+                let pong = Pong { sequence: ping.sequence, problem: None, is_disk_full: None };
                 sender.send(FromAgent { body: Some(from_agent::Body::Pong(pong)) }).await?;
                 if shared.busy.load(Ordering::Relaxed) {
                     send_updates(number, ping.sequence, &shared, &sender).await?;

@@ -47,7 +47,10 @@ fn links() {
         "register",
         link::from_agent::Body::Register(link::Register { agent: Some(agent), ..Default::default() }),
     );
-    from_agent("pong", link::from_agent::Body::Pong(link::Pong { sequence: 7, problem: None }));
+    from_agent(
+        "pong",
+        link::from_agent::Body::Pong(link::Pong { sequence: 7, problem: None, is_disk_full: None }),
+    );
 
     let status = v1::TaskStatus { uuid: Some(vec![1; 16].into()), ..Default::default() };
     let launch_id = "00010203-0405-4607-8809-0a0b0c0d0e0f".to_owned();

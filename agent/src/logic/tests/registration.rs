@@ -52,7 +52,8 @@ fn a_refused_agent_tries_again() {
 
 #[test]
 fn agent_problems_are_sent_on_change_and_at_registration() {
-    let problem = |text: Option<&str>| Event::ProblemChanged { problem: text.map(str::to_owned) };
+    let problem =
+        |text: Option<&str>| Event::ProblemChanged { problem: text.map(model::problems::Unreadiness::new) };
     let mut world = World::registered();
     world.step(problem(Some("full")));
     world.step(problem(Some("full")));
@@ -199,7 +200,7 @@ fn shutdown_completes_without_a_reply_from_the_master() {
 #[test]
 fn shutdown_completes_even_if_tasks_cannot_be_killed() {
     let mut world = World::running(true);
-    world.receive(link::Shutdown { message: "gone by operator".to_owned(), keeps_id: false });
+    world.receive(link::Shutdown { message: "gone by operator".to_owned(), keeps_id: false, is_gone: None });
     world.pass(34.0);
     assert!(!world.take_log().contains("exit"));
     world.pass(2.0);

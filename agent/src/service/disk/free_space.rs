@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use background::{Loops, run_blocking, spawn_blocking};
+use background::{Loops, run_blocking};
 use images::DiskReserve;
-use model::problems::ProblemKind;
+use model::problems::{ProblemKind, Unreadiness};
 use model::size::format_bytes;
 use rustix::fs::{StatVfs, StatVfsMountFlags};
 use tokio::sync::watch;
@@ -54,7 +54,7 @@ pub(crate) fn watch_free_space(
     relief: Option<Relief>,
     guard: Option<Arc<DiskGuard>>,
     loops: &mut Loops,
-) -> watch::Receiver<Option<String>> {
+) -> watch::Receiver<Option<Unreadiness>> {
     let directories = vec![
         ("work_dir", config.work_dir.clone()),
         ("docker_store_dir", config.image_dir()),
@@ -77,7 +77,7 @@ pub(crate) fn watch_free_space(
             let checked = run_blocking(move || {
                 let shortages = check.find_shortages();
                 check.report_usage(failure.is_some(), guard.as_deref());
-                let latest = failure.or(shortages);
+                let latest = failure.map(Unreadiness::new).or(shortages);
                 (check, latest)
             });
             let (returned_check, latest) = checked.await;
@@ -92,15 +92,20 @@ pub(crate) fn watch_free_space(
 
 impl SpaceCheck {
     /// Describes all file systems that are below the limit, or returns `None`. Updates `was_short` for the hysteresis.
-    fn find_shortages(&mut self) -> Option<String> {
+    fn find_shortages(&mut self) -> Option<Unreadiness> {
         if self.limit.is_off() {
             return None;
         }
         let mut seen_devices = Vec::new();
         let mut shortages = Vec::new();
+        let mut is_disk_full = false;
         for ((flag, path), was_short) in self.directories.iter().zip(&mut self.was_short) {
             let (device, shortage) = match file_system(path) {
-                Ok((device, space)) => (Some(device), shortage(self.limit, &space, *was_short)),
+                Ok((device, space)) => {
+                    let shortage = shortage(self.limit, &space, *was_short);
+                    is_disk_full |= shortage.is_some() && !space.f_flag.contains(StatVfsMountFlags::RDONLY);
+                    (Some(device), shortage)
+                }
                 Err(error) => (None, Some(format!("can't be read ({error})"))),
             };
             *was_short = shortage.is_some();
@@ -112,7 +117,7 @@ impl SpaceCheck {
             shortages
                 .extend(shortage.map(|text| format!("the disk with {} (--{flag}) {text}", path.display())));
         }
-        (!shortages.is_empty()).then(|| shortages.join("; "))
+        (!shortages.is_empty()).then(|| Unreadiness { text: shortages.join("; "), is_disk_full })
     }
 
     /// Lists the disks that are nearly full as problems. Their kind tells the master whether tasks may return to their
@@ -253,7 +258,7 @@ impl Supply {
 }
 
 /// Describes why a file system can't take more data, if it can't. `was_short` is the result of the previous check.
-/// The master recognizes a lack of space by `is full: `.
+/// A master up to 4c2d514bd recognizes a lack of space by `is full: `.
 fn shortage(limit: MinFreeDisk, space: &StatVfs, was_short: bool) -> Option<String> {
     if space.f_flag.contains(StatVfsMountFlags::RDONLY) {
         return Some("is read-only".to_owned());
@@ -367,7 +372,8 @@ mod tests {
         };
         assert_eq!(check(0), None);
         // Each file system is reported once.
-        let found = check(u64::MAX).unwrap();
+        let Unreadiness { text: found, is_disk_full } = check(u64::MAX).unwrap();
+        assert!(is_disk_full);
         assert!(
             found.contains("(--work_dir) is full: less than") && !found.contains("docker_store"),
             "{found}"

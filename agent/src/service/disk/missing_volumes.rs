@@ -5,7 +5,6 @@ use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
-use background::spawn_blocking;
 use model::Resource;
 use model::problems::{Problem, ProblemKind, Subject};
 

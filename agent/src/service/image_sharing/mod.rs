@@ -12,6 +12,7 @@ use std::time::Duration;
 use background::spawn_blocking;
 use bytes::Bytes;
 use images::{ImageId, ImageStore, StoreError};
+use model::problems::Unreadiness;
 use security::TicketScope;
 use tokio::sync::watch;
 use wire::link;
@@ -90,7 +91,7 @@ impl ImageSharing {
     /// returns.
     pub(super) async fn run(
         self: Arc<Self>,
-        mut disk_problem: watch::Receiver<Option<String>>,
+        mut disk_problem: watch::Receiver<Option<Unreadiness>>,
     ) -> Infallible {
         loop {
             let sharing = self.clone();

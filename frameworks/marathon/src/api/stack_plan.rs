@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::Refusal;
 use super::change::{Update, update_listed_app, update_pod};
-use super::claims::warnings_by_app;
+use super::claims::{dns_warning, route_warnings};
 use super::dry_run::{DryRun, dry_run_response};
 use super::networks::MakeChange;
 use super::refusal::INVALID_OBJECT;
@@ -134,7 +134,8 @@ impl Api {
         let dry_run = DryRun::new(&view, request.now, Change { force, ..change })?;
 
         let ids: Vec<PathId> = stack.apps.iter().chain(&stack.pods).filter_map(id_of).collect();
-        let claim_warnings = warnings_by_app(&dry_run.after, &ids);
+        let route_warnings = route_warnings(&dry_run.after, &ids);
+        let explains_warnings = request.parameters.all("embed").any(|part| part == "routeWarnings");
         let mut blockers = BTreeMap::new();
         if request.parameters.all("embed").any(|part| part == "blocker") {
             for id in &ids {
@@ -146,7 +147,9 @@ impl Api {
             let id = id_of(definition)?;
             let mut ignored =
                 self.ignored_fields(&dry_run.after, names, definition, std::slice::from_ref(&id));
-            ignored.extend(claim_warnings.get(&id).into_iter().flatten().cloned());
+            let about_routes = route_warnings.get(&id).map(Vec::as_slice).unwrap_or_default();
+            ignored.extend(dns_warning(&dry_run.after, &ids));
+            ignored.extend(about_routes.iter().map(ToString::to_string));
             ignored.extend(request.image_warnings_of(&id));
 
             let mut item = dry_run.of_app(&view, request.now, &id, ignored);
@@ -158,6 +161,10 @@ impl Api {
             }
             if let Some(blocker) = blockers.get(&id) {
                 item["blocker"] = json!(blocker);
+            }
+            if explains_warnings {
+                item["routeWarnings"] =
+                    about_routes.iter().map(|warning| (warning.to_string(), json!(warning))).collect();
             }
             item["id"] = json!(id);
             Some(item)

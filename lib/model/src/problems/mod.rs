@@ -5,6 +5,7 @@
 
 mod kind;
 mod paths;
+mod unreadiness;
 
 use core::net::IpAddr;
 use std::cmp::Reverse;
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 pub use kind::ProblemKind;
 pub use paths::{MAX_FAILED_PROBES, OverlayRoute, PathFault};
+pub use unreadiness::Unreadiness;
 
 /// The route at which master, Marathon and Chronos list their problems.
 pub const PROBLEMS_PATH: &str = "/overview/problems";

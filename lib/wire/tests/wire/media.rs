@@ -193,8 +193,11 @@ fn bodies_round_trip_in_each_format() {
 #[test]
 fn link_messages_are_wrapped_in_an_envelope() {
     use wire::link::{FromAgent, FromMaster, Ping, Pong, from_agent, from_master};
-    let pong = FromAgent::from(Pong { sequence: 4, problem: None });
-    assert_eq!(pong.body, Some(from_agent::Body::Pong(Pong { sequence: 4, problem: None })));
+    let pong = FromAgent::from(Pong { sequence: 4, problem: None, is_disk_full: None });
+    assert_eq!(
+        pong.body,
+        Some(from_agent::Body::Pong(Pong { sequence: 4, problem: None, is_disk_full: None }))
+    );
     let ping = FromMaster::new(3, Ping { sequence: 4, connected: true, unix_secs: None });
     assert_eq!(ping.epoch, 3);
     assert!(matches!(ping.body, Some(from_master::Body::Ping(_))));

@@ -607,7 +607,10 @@ fn records_go_with_their_agent_or_framework() {
         ("the disk is read-only", AgentStanding::Away),
         ("the disk is full: less than 1GB are free", AgentStanding::Open),
     ] {
-        cluster.step(Event::Pong { link: LinkId(1), problem: Some(problem.to_owned()) });
+        cluster.step(Event::Pong {
+            link: LinkId(1),
+            problem: model::problems::Unreadiness::from_link(Some(problem.to_owned()), None),
+        });
         assert_eq!(cluster.db().standing, standing);
     }
     cluster.step(Event::LinkLost { link: LinkId(1) });

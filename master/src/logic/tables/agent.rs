@@ -126,7 +126,7 @@ impl Agent {
     pub fn whitelist_problem(&self) -> Option<AgentProblem> {
         let since = self.unlisted_since?;
         let text = format!("its host name {} is not in the master's --whitelist", self.facts.info.hostname);
-        Some(AgentProblem { since, text })
+        Some(AgentProblem { since, text, is_disk_full: false })
     }
 
     /// Whether the used and offered resources exceed the total. Only the agent's own report can cause that.
@@ -167,21 +167,22 @@ pub struct AgentProblem {
     pub since: Timestamp,
     /// One sentence for operators, the same on all pages and in logs.
     pub text: String,
+    pub is_disk_full: bool,
 }
 
 impl AgentProblem {
     /// The problem of an agent without a connection.
     pub fn disconnected(since: Timestamp) -> AgentProblem {
-        AgentProblem { since, text: format!("no connection since {since}") }
+        AgentProblem { since, text: format!("no connection since {since}"), is_disk_full: false }
     }
 
     pub fn silent(since: Timestamp) -> AgentProblem {
-        AgentProblem { since, text: format!("no answer since {since}") }
+        AgentProblem { since, text: format!("no answer since {since}"), is_disk_full: false }
     }
 
     /// The problem of an agent that was marked unreachable.
     pub fn lost(since: Timestamp) -> AgentProblem {
-        AgentProblem { since, text: format!("lost since {since}") }
+        AgentProblem { since, text: format!("lost since {since}"), is_disk_full: false }
     }
 }
 

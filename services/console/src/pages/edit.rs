@@ -15,7 +15,7 @@ use client::delegated::{RequestError, warning_of};
 use client::masking::Passwords;
 use http::{Method, StatusCode};
 use model::overview::STACK_LABEL;
-use serde_json::Value;
+use serde_json::{Value, json};
 use wire::query::{Query, encode};
 
 use super::app::{api_path, definition_path, id_of, pod_path};
@@ -296,12 +296,23 @@ impl Refusal {
         let scheduler = if subject == Subject::App { "marathon" } else { "chronos" };
         let sign_in =
             matches!(why, RequestError::Unauthorized).then(|| link("/ui/sign-in", &[("for", scheduler)]));
-        let mut error = why.text();
-        // Marathon: this is the message for an app that has nothing to run.
-        if error.contains("AppDefinition must either contain") {
-            "Give the app an image, a command, or both.".clone_into(&mut error);
+        Refusal { errors: vec![why.text()], sign_in }
+    }
+
+    /// The refusal of a definition. Marathon's message for an app with nothing to run names fields that the form lacks.
+    fn of_definition(subject: Subject, definition: &Value, why: &RequestError) -> Refusal {
+        let is_given = |pointer: &str| {
+            definition
+                .pointer(pointer)
+                .is_some_and(|value| ![Value::Null, json!(""), json!([])].contains(value))
+        };
+        let can_run = ["/cmd", "/args", "/container/docker/image", "/containers"].into_iter().any(is_given);
+        let is_invalid = matches!(why, RequestError::Refused(StatusCode::UNPROCESSABLE_ENTITY, _));
+        if subject == Subject::App && is_invalid && !can_run {
+            let errors = vec!["Give the app an image, a command, or both.".to_owned()];
+            return Refusal { errors, sign_in: None };
         }
-        Refusal { errors: vec![error], sign_in }
+        Refusal::new(subject, why)
     }
 
     fn of_conflicts(conflicts: &[Conflict]) -> Refusal {
@@ -411,7 +422,7 @@ async fn send(request: &PageRequest, mut target: Target, body: &[u8]) -> Respons
     let refusal = if conflicts.is_empty() {
         match target.review_or_save(request, &merged, action).await {
             Ok(response) => return response,
-            Err(why) => Refusal::new(subject, &why),
+            Err(why) => Refusal::of_definition(subject, &merged, &why),
         }
     } else {
         Refusal::of_conflicts(&conflicts)

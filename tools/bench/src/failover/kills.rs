@@ -236,7 +236,7 @@ async fn run_link(number: usize, port: u16, tasks: &[Task], epoch: &mut u64) -> 
         *epoch = message.epoch.max(*epoch);
         match message.body {
             Some(from_master::Body::Ping(ping)) => {
-                let pong = Pong { sequence: ping.sequence, problem: None };
+                let pong = Pong { sequence: ping.sequence, problem: None, is_disk_full: None };
                 sender.send(FromAgent { body: Some(from_agent::Body::Pong(pong)) }).await?;
             }
             Some(from_master::Body::TellHistory(_)) => {

@@ -99,7 +99,9 @@ async fn agent(
                 registered.send(()).await?;
                 continue;
             }
-            Some(from_master::Body::Ping(ping)) => Pong { sequence: ping.sequence, problem: None }.into(),
+            Some(from_master::Body::Ping(ping)) => {
+                Pong { sequence: ping.sequence, problem: None, is_disk_full: None }.into()
+            }
             Some(from_master::Body::RunTask(run)) => {
                 let framework = run.framework.and_then(|framework| framework.id);
                 let framework = framework.context("a task of no framework")?.value;

@@ -115,7 +115,7 @@ impl Located<'_> {
         // Unknown fields have been reported as errors. The other warnings appear once they are fixed.
         if !diff.warnings.is_empty() && table.unknown_fields(&object.definition.to_json()).is_empty() {
             for warning in &diff.warnings {
-                findings.add_scheduler_warning(self.problem(index, "", warning), warning);
+                findings.add_scheduler_warning(self.problem(index, "", warning), diff, warning);
             }
         }
         if findings.errors.is_empty()

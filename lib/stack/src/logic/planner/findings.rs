@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use anyhow::anyhow;
+use client::Diff;
 use client::text::visible;
 use compose::{Problem, Problems};
 use routing::warning::RouteWarning;
+use serde::Deserialize as _;
 
 /// The problems of a stack, which are collected so that one run reports all of them.
 #[derive(Debug, Default)]
@@ -20,8 +22,13 @@ pub struct Findings {
 
 impl Findings {
     /// Adds the warning that a dry run has given as `text`.
-    pub fn add_scheduler_warning(&mut self, problem: Problem, text: &str) {
-        if let Some(warning) = RouteWarning::decode(text) {
+    pub fn add_scheduler_warning(&mut self, problem: Problem, diff: &Diff, text: &str) {
+        let meaning = match &diff.route_warnings {
+            // A newer Marathon may have further kinds.
+            Some(meanings) => meanings.get(text).and_then(|meaning| RouteWarning::deserialize(meaning).ok()),
+            None => RouteWarning::decode(text),
+        };
+        if let Some(warning) = meaning {
             self.route_warnings.insert(problem.clone(), warning);
         }
         self.warnings.push(problem);
