@@ -316,6 +316,7 @@ fn print_rows(rows: Vec<Row>, matches: &ArgMatches) -> CommandResult {
 
 #[cfg(test)]
 mod tests {
+    use client::AppProgress;
     use client::stack_apps::STOPPED_LABEL;
 
     use super::*;
@@ -345,8 +346,7 @@ mod tests {
     #[test]
     fn an_instance_that_awaits_its_port_is_marked() {
         let task = |id| json!({"id": id, "state": "TASK_RUNNING", "startedAt": "2020-01-01T00:00:00Z"});
-        let app =
-            json!({"instances": 1, "tasks": [task("a"), task("b")], "progress": {"awaitingPorts": ["b"]}});
+        let app = json!({"instances": 1, "tasks": [task("a"), task("b")], "progress": AppProgress { awaiting_ports: vec!["b".into()], ..AppProgress::default() }});
         let rows = app_rows(&Scope::default(), &client::view(&app));
         let is_marked = |row: &Row| row.status.starts_with("Up ") && row.status.contains("gets no requests");
         assert_eq!(rows.iter().map(is_marked).collect::<Vec<_>>(), [false, true]);
@@ -379,8 +379,14 @@ mod tests {
         for (app, expected) in [
             (json!({"instances": 1}), "Waiting"),
             (json!({"instances": 1, "lastTaskFailure": {"message": message}}), "Restarting (137)"),
-            (json!({"instances": 1, "progress": {"finished": 1}}), "Exited (0)"),
-            (json!({"instances": 1, "progress": {"finished": 1, "failed": 1}}), "Exited (1)"),
+            (
+                json!({"instances": 1, "progress": AppProgress { finished: 1, ..AppProgress::default() }}),
+                "Exited (0)",
+            ),
+            (
+                json!({"instances": 1, "progress": AppProgress { finished: 1, failed: 1, ..AppProgress::default() }}),
+                "Exited (1)",
+            ),
             (json!({"instances": 0, "labels": {STOPPED_LABEL: "2"}}), "Stopped"),
             (json!({"instances": 0}), "Scaled to 0"),
         ] {

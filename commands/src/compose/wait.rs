@@ -101,6 +101,7 @@ impl Awaited {
 
 #[cfg(test)]
 mod tests {
+    use client::AppProgress;
     use serde_json::{Value, json};
 
     use super::*;
@@ -118,7 +119,10 @@ mod tests {
             (running("first"), None),
             (running("second"), Some(137)),
             (json!({"instances": 1, "lastTaskFailure": failure}), Some(137)),
-            (json!({"instances": 1, "lastTaskFailure": failure, "progress": {"finished": 1}}), Some(0)),
+            (
+                json!({"instances": 1, "lastTaskFailure": failure, "progress": AppProgress { finished: 1, ..AppProgress::default() }}),
+                Some(0),
+            ),
             (json!({"instances": 0, "lastTaskFailure": failure}), Some(STOPPED_CODE)),
         ] {
             let mut awaited = Awaited::default();

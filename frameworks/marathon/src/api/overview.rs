@@ -163,7 +163,7 @@ impl ApiRequest {
                 explained.headline
             ));
         }
-        explained.remedies.extend(super::claims::closed_routes(&view, id));
+        explained.remedies.extend(super::claims::closed_routes(&view, id).iter().map(ToString::to_string));
         explained
     }
 }

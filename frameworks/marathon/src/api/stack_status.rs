@@ -4,6 +4,7 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
 
+use api::responses::StackStatus;
 use axum::response::Response;
 use model::Moment;
 use model::overview::STACK_LABEL;
@@ -20,7 +21,7 @@ const MAX_WAIT: Duration = Duration::from_secs(1);
 const REST_FACTOR: u32 = 2;
 
 struct Status {
-    body: Value,
+    body: StackStatus<Value>,
     /// When the watch of an app is over, which no event announces.
     changes_in: Duration,
 }
@@ -39,8 +40,8 @@ impl ApiRequest {
             let Status { body, changes_in } =
                 status(&self.view(), self.now.after(began.elapsed()), name, with_apps);
             let time_left = MAX_WAIT.saturating_sub(began.elapsed());
-            if body["token"] != after || time_left.is_zero() {
-                return ok(&body);
+            if body.token != after || time_left.is_zero() {
+                return ok(&json!(body));
             }
             tokio::time::sleep(round_began.elapsed() * REST_FACTOR).await;
             event_loop
@@ -84,7 +85,7 @@ fn status(view: &View, now: Moment, name: &str, with_apps: bool) -> Status {
         apps.push(app);
     }
 
-    let mut body = json!({"token": format!("{:x}", hasher.finish()), "unfinished": unfinished});
-    body["apps"] = apps.into();
+    let unfinished = unfinished.iter().map(ToString::to_string).collect();
+    let body = StackStatus { token: format!("{:x}", hasher.finish()), apps, unfinished };
     Status { body, changes_in }
 }

@@ -1,18 +1,19 @@
-//! The parts of Marathon's responses that clients use.
+//! The parts of Marathon's responses that clients use. Marathon writes those that derive `Serialize` from the same types.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use model::overview::{FieldChange, VolumeRow};
 use serde::de::IgnoredAny;
-use serde_json::Value;
+use serde::{Serialize, Serializer};
+use serde_json::{Value, json};
 
-use super::{IdOnly, NameOnly, WithJson};
+use super::{AppProgress, IdOnly, NameOnly, WithJson};
 use crate::definition::{Container, PodContainer, PodDefinition, Volume};
 
 crate::responses! {
-    struct AppList { apps: Vec<App> }
-    struct SingleApp { app: Option<WithJson<App>> }
+    struct AppList {} strict { apps: Vec<App> }
+    struct SingleApp {} strict { app: Option<WithJson<App>> }
     /// An app with its instances. Marathon presents pods in the same form, with their definition in `pod`.
     #[serde(rename_all = "camelCase")]
     struct App {
@@ -42,52 +43,22 @@ crate::responses! {
         tasks_unhealthy: u64,
         last_task_failure: Option<Failure>,
         dependencies: Vec<String>,
+    } strict {
         /// Only for tepui's own clients.
         progress: AppProgress,
     }
-    /// How far the instances of the current definition have come.
-    #[serde(rename_all = "camelCase")]
-    struct AppProgress {
-        /// The app's state in Marathon's overview.
-        state: String,
-        /// A deployment holds it back until its dependencies are ready.
-        is_held: bool,
-        /// An instance has used up the retries of its health check.
-        is_unhealthy: bool,
-        /// An instance has run and exited.
-        has_exited: bool,
-        /// The instances that have exited and aren't restarted, and how many of them failed.
-        finished: u64,
-        failed: u64,
-        /// The message of the last of them.
-        exit_message: String,
-        /// How much longer the running instances must last to count as working.
-        watch_millis: u64,
-        /// It has ports or ingress, so even an exit with 0 is an outage.
-        is_server: bool,
-        /// Why its last update was rolled back.
-        rolled_back: Option<String>,
-        /// The port that a new instance has yet to open, and where it does listen.
-        awaited_port: Option<String>,
-        /// That instance's time is up, so the update has failed.
-        is_port_overdue: bool,
-        /// How long it has, from its start or from the first success of its health check.
-        port_timeout_seconds: u64,
-        /// The ids of the instances that get no requests until they open a port.
-        awaiting_ports: Vec<String>,
-    }
-    /// `/overview/stack`. `token` changes with the content. `unfinished` has the ids that a deployment is still changing or deleting.
-    struct StackStatus { token: String, apps: Vec<App>, unfinished: Vec<String> }
     #[serde(rename_all = "camelCase")]
     struct VersionInfo { last_config_change_at: Option<String> }
 
     /// `/v2/tasks`.
-    struct InstanceList { tasks: Vec<Instance> }
+    struct InstanceList {} strict { tasks: Vec<Instance> }
     /// An instance, or one of the `containers` of a pod's instance.
+    #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct Instance {
         id: String,
         /// Only a container has one.
+        #[serde(skip_serializing_if = "String::is_empty")]
         name: String,
         app_id: String,
         slave_id: String,
@@ -96,20 +67,38 @@ crate::responses! {
         ip_addresses: Vec<IpAddress>,
         state: String,
         version: String,
+        #[serde(skip_serializing_if = "String::is_empty")]
         staged_at: String,
+        #[serde(skip_serializing_if = "String::is_empty")]
         started_at: String,
         health_check_results: Vec<HealthResult>,
+        service_ports: Vec<u64>,
+        local_volumes: Vec<Value>,
+        role: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        region: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        zone: Option<String>,
+        #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "write_containers")]
         containers: Vec<Instance>,
     }
+    #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
-    struct IpAddress { ip_address: String }
+    struct IpAddress { ip_address: String, protocol: String }
+    #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct HealthResult {
         alive: Option<bool>,
         /// Without the failures in the grace period.
         consecutive_failures: u64,
+        instance_id: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        first_success: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
         last_success: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
         last_failure: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
         last_failure_cause: Option<String>,
     }
     #[serde(rename_all = "camelCase")]
@@ -139,15 +128,29 @@ crate::responses! {
         deployment_id: String,
         deployments: Vec<IdOnly>,
     }
+    #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct Deployment {
         id: String,
         version: String,
         affected_apps: Vec<String>,
         affected_pods: Vec<String>,
+        steps: Vec<Value>,
         current_actions: Vec<Action>,
+        /// Counts from 1.
+        current_step: usize,
+        total_steps: usize,
     }
-    struct Action { app: Option<String>, pod: Option<String> }
+    #[derive(Serialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Action {
+        action: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        app: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pod: Option<String>,
+        readiness_check_results: Vec<Value>,
+    }
 
     /// The versions of an app, newest first. Only tepui's Marathon sends the other fields.
     #[serde(rename_all = "camelCase")]
@@ -159,6 +162,8 @@ crate::responses! {
         replaces_instances: bool,
         finished: Option<bool>,
         warnings: Vec<String>,
+        /// Only with `embed=routeWarnings`: the meaning of the warnings about routes, by their text.
+        route_warnings: Option<BTreeMap<String, Value>>,
         /// The reason why the new instances fit on no agent.
         obstacle: Option<String>,
         /// Only with `embed=blocker`: the reason why not all instances can start.
@@ -217,6 +222,13 @@ crate::responses! {
     struct InstancePort { agent_id: String, task_id: String, port: u16 }
 }
 
+/// A container has only three keys of an instance.
+fn write_containers<S: Serializer>(containers: &[Instance], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(
+        containers.iter().map(|task| json!({"name": task.name, "id": task.id, "state": task.state})),
+    )
+}
+
 impl App {
     /// Whether this version has the current definition, not one from before a change.
     pub fn is_current(&self, version: &str) -> bool {
@@ -237,6 +249,16 @@ impl App {
     pub fn lacks_instances(&self) -> bool {
         self.new_instances().filter(|task| task.is_running()).count() as u64 + self.progress.finished
             < self.instances
+    }
+
+    /// What each instance needs of `cpus`, `mem`, `disk` or `gpus`.
+    pub fn amount(&self, resource: &str) -> f64 {
+        match resource {
+            "cpus" => self.cpus,
+            "mem" => self.mem,
+            "disk" => self.disk,
+            _ => self.gpus,
+        }
     }
 
     pub fn image(&self) -> Option<&str> {
@@ -298,8 +320,6 @@ impl fmt::Display for Failure {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
     use crate::responses::view;
 

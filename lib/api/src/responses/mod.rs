@@ -2,6 +2,7 @@
 
 mod apps;
 mod jobs;
+mod progress;
 
 use std::ops::Deref;
 
@@ -11,17 +12,22 @@ use serde_json::Value;
 
 pub use apps::*;
 pub use jobs::*;
+pub use progress::{AppProgress, StackStatus};
 
 /// Declares response types with public fields. The server may be an older tepui, Mesos, Marathon or Chronos, so unknown
 /// keys are ignored, and a key that is missing, null or of another type gets its default value.
+///
+/// The fields after `strict` may only be missing. Commands decide from them, so a value that can't be read is an error.
 #[macro_export]
 macro_rules! responses {
-    ($($(#[$attribute:meta])* struct $name:ident { $($(#[$key:meta])* $field:ident: $type:ty),* $(,)? })*) => {$(
+    ($($(#[$attribute:meta])* struct $name:ident { $($(#[$key:meta])* $field:ident: $type:ty),* $(,)? }
+        $(strict { $($(#[$strict_key:meta])* $strict_field:ident: $strict_type:ty),* $(,)? })?)*) => {$(
         #[derive(Clone, Debug, Default, serde::Deserialize)]
         #[serde(default)]
         $(#[$attribute])*
         pub struct $name {
             $($(#[$key])* #[serde(deserialize_with = "api::responses::lenient")] pub $field: $type,)*
+            $($($(#[$strict_key])* pub $strict_field: $strict_type,)*)?
         }
     )*};
 }
@@ -73,7 +79,7 @@ impl<T> Deref for WithJson<T> {
 impl<'de, T: Response> Deserialize<'de> for WithJson<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let json = Value::deserialize(deserializer)?;
-        Ok(WithJson { typed: view(&json), json })
+        Ok(WithJson { typed: T::deserialize(&json).map_err(serde::de::Error::custom)?, json })
     }
 }
 

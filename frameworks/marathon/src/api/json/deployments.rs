@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use api::responses;
 use serde_json::{Value, json};
 
 use crate::logic::{Action, ActionKind, DeploymentPlan, PathId, View};
@@ -61,9 +62,13 @@ impl View {
             let actions = plan.steps.get(current).into_iter().flatten().map(|action| {
                 let app = self.apps.get(&action.app);
                 let results = app.map(|app| self.readiness_results(&action.app, app)).unwrap_or_default();
-                let mut action = action.json();
-                action["readinessCheckResults"] = json!(results);
-                action
+                let id = Some(action.app.to_string());
+                responses::Action {
+                    action: action.name().to_owned(),
+                    app: id.clone().filter(|_| !action.is_pod),
+                    pod: id.filter(|_| action.is_pod),
+                    readiness_check_results: results,
+                }
             });
 
             let pods: BTreeSet<&PathId> = plan
@@ -73,17 +78,17 @@ impl View {
                 .filter(|action| action.is_pod)
                 .map(|action| &action.app)
                 .collect();
-            let apps: Vec<&PathId> = deployment.apps.iter().filter(|app| !pods.contains(app)).collect();
+            let apps = deployment.apps.iter().filter(|app| !pods.contains(app));
 
-            json!({
-                "id": id,
-                "version": deployment.version,
-                "affectedApps": apps,
-                "affectedPods": pods,
-                "steps": steps_json(plan),
-                "currentActions": actions.collect::<Vec<_>>(),
-                "currentStep": (current + 1).min(plan.steps.len().max(1)),
-                "totalSteps": plan.steps.len(),
+            json!(responses::Deployment {
+                id: id.to_string(),
+                version: deployment.version.to_string(),
+                affected_apps: apps.map(ToString::to_string).collect(),
+                affected_pods: pods.iter().map(ToString::to_string).collect(),
+                steps: steps_json(plan),
+                current_actions: actions.collect(),
+                current_step: (current + 1).min(plan.steps.len().max(1)),
+                total_steps: plan.steps.len(),
             })
         });
         deployments.collect()

@@ -43,7 +43,7 @@ impl Notice {
                 status["taskId"] = json!(task.as_str());
                 status["taskStatus"] = json!(state.name());
                 status["message"] = json!(message);
-                status["ipAddresses"] = tasks::addresses(addresses.iter());
+                status["ipAddresses"] = json!(tasks::addresses(addresses.iter()));
                 status["ports"] = json!(tasks::host_ports(ports));
                 let changed =
                     instance_state.map(|state| ("instance_changed_event", changed(instance, state)));

@@ -1,10 +1,11 @@
 //! The JSON of tasks.
 
+use api::responses::{HealthResult, Instance, IpAddress};
 use model::{Moment, TaskState};
 use scheduling::time;
 use serde_json::{Value, json};
 
-use crate::logic::spec::{Pod, PodContainer};
+use crate::logic::spec::PodContainer;
 use crate::logic::{
     CheckState, InstanceId, InstanceState, InstanceTask, PathId, Reservation, ReservationId, View,
 };
@@ -23,19 +24,16 @@ impl View {
     /// The last task of an idle reservation.
     pub fn ended_task_json(&self, id: &ReservationId, reservation: &Reservation) -> Value {
         let state = if reservation.standing.is_lost() { TaskState::Gone } else { TaskState::Killed };
-        json!({
-            "id": self.shown_id(&reservation.instance_id(id)),
-            "appId": id.app,
-            "host": reservation.agent.host,
-            "slaveId": reservation.agent.id,
-            "ipAddresses": [],
-            "ports": [],
-            "servicePorts": [],
-            "healthCheckResults": [],
-            "state": state.name(),
-            "version": reservation.config,
-            "localVolumes": local_volumes(id, reservation),
-            "role": reservation.role,
+        json!(Instance {
+            id: self.shown_id(&reservation.instance_id(id)),
+            app_id: id.app.to_string(),
+            host: reservation.agent.host.clone(),
+            slave_id: reservation.agent.id.to_string(),
+            state: state.name().to_owned(),
+            version: reservation.config.to_string(),
+            local_volumes: local_volumes(id, reservation),
+            role: reservation.role.clone(),
+            ..Instance::default()
         })
     }
 
@@ -48,39 +46,34 @@ impl View {
     /// An app's task, or an instance of a pod in the form of a task, with its containers.
     pub fn task_json(&self, id: &InstanceId, instance: &InstanceState) -> Value {
         let (record, spec) = (&instance.record, &instance.spec);
-        let container = |(definition, task): (&PodContainer, &InstanceTask)| {
-            let (id, state) = (id.task_id_of(Some(&definition.name)), instance.shown(task.state));
-            json!({"name": definition.name, "id": id.as_str(), "state": state.name()})
+        let container = |(definition, task): (&PodContainer, &InstanceTask)| Instance {
+            name: definition.name.clone(),
+            id: id.task_id_of(Some(&definition.name)).as_str().to_owned(),
+            state: instance.shown(task.state).name().to_owned(),
+            ..Instance::default()
         };
-        let containers =
-            |pod: &Pod| pod.containers.iter().zip(&instance.tasks).map(container).collect::<Value>();
-        let checks = instance.checks.iter().filter(|check| check.has_result());
-        let checks: Vec<Value> = checks.map(|check| health_result(id, check)).collect();
+        let definitions = spec.pod.iter().flat_map(|pod| &pod.containers);
 
-        let task = json!({
-            "id": if spec.is_pod() { id.name() } else { id.to_string() },
-            "appId": id.app,
-            "host": record.agent.host,
-            "slaveId": record.agent.id,
-            "ipAddresses": addresses(instance.addresses()),
-            "ports": host_ports(&record.ports),
-            "servicePorts": spec.service_ports().collect::<Vec<_>>(),
-            "state": instance.shown_state().name(),
-            "stagedAt": record.launched,
-            "version": record.config,
-            "localVolumes": self.volumes_json(id, instance),
-            "role": self.instance_role(id, instance),
-        });
-        with_given(
-            task,
-            [
-                ("healthCheckResults", known_health(id, instance, checks)),
-                ("startedAt", json!(record.started)),
-                ("region", json!(record.agent.region)),
-                ("zone", json!(record.agent.zone)),
-                ("containers", json!(spec.pod.as_ref().map(containers))),
-            ],
-        )
+        json!(Instance {
+            id: if spec.is_pod() { id.name() } else { id.to_string() },
+            name: String::new(),
+            app_id: id.app.to_string(),
+            host: record.agent.host.clone(),
+            slave_id: record.agent.id.to_string(),
+            ip_addresses: addresses(instance.addresses()),
+            ports: host_ports(&record.ports).into_iter().map(u64::from).collect(),
+            service_ports: spec.service_ports().map(u64::from).collect(),
+            state: instance.shown_state().name().to_owned(),
+            staged_at: record.launched.to_string(),
+            started_at: record.started.map(|time| time.to_string()).unwrap_or_default(),
+            version: record.config.to_string(),
+            local_volumes: self.volumes_json(id, instance),
+            role: self.instance_role(id, instance).clone(),
+            health_check_results: known_health(id, instance),
+            region: record.agent.region.clone(),
+            zone: record.agent.zone.clone(),
+            containers: definitions.zip(&instance.tasks).map(container).collect(),
+        })
     }
 }
 
@@ -91,15 +84,20 @@ pub(super) fn local_volumes(id: &ReservationId, reservation: &Reservation) -> Ve
 
 /// Shows the results that the last leader stored until this process has its own: without them load balancers would drop
 /// every instance.
-fn known_health(id: &InstanceId, instance: &InstanceState, results: Vec<Value>) -> Value {
+fn known_health(id: &InstanceId, instance: &InstanceState) -> Vec<HealthResult> {
+    let checks = instance.checks.iter().filter(|check| check.has_result());
+    let results: Vec<HealthResult> = checks.map(|check| health_result(id, check)).collect();
     if results.is_empty()
         && let Some(alive) = instance.record.healthy
     {
-        let failures = u32::from(!alive);
-        json!([{"alive": alive, "consecutiveFailures": failures, "instanceId": id.name()}])
-    } else {
-        results.into()
+        return vec![HealthResult {
+            alive: Some(alive),
+            consecutive_failures: u64::from(!alive),
+            instance_id: id.name(),
+            ..HealthResult::default()
+        }];
     }
+    results
 }
 
 /// The host ports of an instance, without the placeholders for ports that have none.
@@ -107,26 +105,22 @@ pub(super) fn host_ports(ports: &[u16]) -> Vec<u16> {
     ports.iter().copied().filter(|port| *port > 0).collect()
 }
 
-pub(super) fn addresses<'a>(ips: impl Iterator<Item = &'a String>) -> Value {
+pub(super) fn addresses<'a>(ips: impl Iterator<Item = &'a String>) -> Vec<IpAddress> {
     let protocol = |address: &String| if address.contains(':') { "IPv6" } else { "IPv4" };
-    ips.map(|address| json!({"ipAddress": address, "protocol": protocol(address)})).collect()
+    ips.map(|address| IpAddress { ip_address: address.clone(), protocol: protocol(address).to_owned() })
+        .collect()
 }
 
-fn health_result(id: &InstanceId, check: &CheckState) -> Value {
-    let result = json!({
-        "alive": check.is_alive(),
-        "consecutiveFailures": check.failures,
-        "instanceId": id.name(),
-    });
-    with_given(
-        result,
-        [
-            ("firstSuccess", json!(check.first_success.map(time::format))),
-            ("lastSuccess", json!(check.last_success.map(time::format))),
-            ("lastFailure", json!(check.last_failure.map(time::format))),
-            ("lastFailureCause", json!(check.last_failure_cause)),
-        ],
-    )
+fn health_result(id: &InstanceId, check: &CheckState) -> HealthResult {
+    HealthResult {
+        alive: Some(check.is_alive()),
+        consecutive_failures: check.failures.into(),
+        instance_id: id.name(),
+        first_success: check.first_success.map(time::format),
+        last_success: check.last_success.map(time::format),
+        last_failure: check.last_failure.map(time::format),
+        last_failure_cause: check.last_failure_cause.clone(),
+    }
 }
 
 /// Adds fields to an object, without those that are null.

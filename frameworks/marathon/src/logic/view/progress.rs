@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use api::PathId;
+use api::responses::AppProgress;
 use model::Moment;
-use serde::Serialize;
 
 use crate::logic::Health;
 use crate::logic::state::{AppState, Goal, View};
@@ -16,28 +16,8 @@ const MIN_UPTIME: Duration = Duration::from_millis(500);
 const SHORT_RUN: Duration = Duration::from_secs(30);
 const RECOVERY_MARGIN: Duration = Duration::from_secs(2);
 
-/// See [`api::responses::AppProgress`].
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Progress {
-    state: &'static str,
-    is_held: bool,
-    is_unhealthy: bool,
-    has_exited: bool,
-    finished: u32,
-    failed: usize,
-    exit_message: String,
-    watch_millis: u64,
-    is_server: bool,
-    rolled_back: Option<String>,
-    awaited_port: Option<String>,
-    is_port_overdue: bool,
-    port_timeout_seconds: u64,
-    awaiting_ports: Vec<String>,
-}
-
 impl View {
-    pub fn progress(&self, now: Moment, id: &PathId) -> Option<Progress> {
+    pub fn progress(&self, now: Moment, id: &PathId) -> Option<AppProgress> {
         let (app, goal) = self.run_spec(id)?;
         let is_held = app.record.active.as_ref().is_none_or(|active| active.version != goal.version);
         let exits = if is_held { Default::default() } else { app.record.exits.clone() };
@@ -62,8 +42,8 @@ impl View {
             .ended_instances()
             .find(|ended| exits.finished() > 0 && ended.is_failure == (exits.failed() > 0));
         let awaiting_ports = self.counted_instances(id).filter(|(_, instance)| instance.awaits_ports());
-        Some(Progress {
-            state: self.app_state(now, id, app, goal, &self.task_counts(now, id)),
+        Some(AppProgress {
+            state: self.app_state(now, id, app, goal, &self.task_counts(now, id)).to_owned(),
             is_held,
             is_unhealthy,
             is_server: goal.spec.is_server(),
@@ -75,8 +55,8 @@ impl View {
                 .map(|(instance, _)| instance.task_id().as_str().to_owned())
                 .collect(),
             has_exited: !is_held && app.restarts.has_exited,
-            finished: exits.finished(),
-            failed: exits.failed(),
+            finished: exits.finished().into(),
+            failed: exits.failed() as u64,
             exit_message: last.map(|ended| ended.message.clone()).unwrap_or_default(),
             watch_millis: u64::try_from(watched_until.since(now).as_millis()).unwrap_or(u64::MAX),
         })

@@ -248,6 +248,7 @@ fn list<'a>(ids: impl Iterator<Item = &'a String>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use client::AppProgress;
     use client::view;
     use serde_json::{Value, json};
 
@@ -304,7 +305,7 @@ mod tests {
             json!({"tasks": [{"state": "TASK_UNREACHABLE"}]}),
             json!({"healthChecks": [{}]}),
             json!({"deployments": [{"id": "d"}]}),
-            json!({"lastTaskFailure": {}, "progress": {"watchMillis": 900}}),
+            json!({"lastTaskFailure": {}, "progress": AppProgress { watch_millis: 900, ..AppProgress::default() }}),
         ] {
             assert!(is_failing(fields.clone(), &[]), "{fields}");
         }

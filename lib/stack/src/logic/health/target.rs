@@ -223,6 +223,7 @@ impl Target {
 
 #[cfg(test)]
 mod tests {
+    use client::AppProgress;
     use serde_json::json;
 
     use super::*;
@@ -232,7 +233,7 @@ mod tests {
         let tasks = versions.iter().map(|version| json!({"state": "TASK_RUNNING", "version": version}));
         client::view(&json!({
             "instances": 1, "version": "2", "versionInfo": {"lastConfigChangeAt": "2"}, "deployments": [{"id": "d"}],
-            "healthChecks": [{}], "tasks": tasks.collect::<Vec<_>>(), "progress": {"isServer": true},
+            "healthChecks": [{}], "tasks": tasks.collect::<Vec<_>>(), "progress": AppProgress { is_server: true, ..AppProgress::default() },
         }))
     }
 

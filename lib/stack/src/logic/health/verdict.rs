@@ -139,6 +139,7 @@ fn find_overdue(app: &App) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use client::AppProgress;
     use serde_json::{Value, json};
 
     use super::*;
@@ -166,11 +167,31 @@ mod tests {
             ("versionInfo", json!({"lastConfigChangeAt": "2"}), "pending pending pending"),
             ("healthChecks", json!([{}]), "working pending pending"),
             ("deployments", json!([{"id": "d"}]), "working working pending"),
-            ("progress", json!({"awaitedPort": "80"}), "working pending pending"),
-            ("progress", json!({"awaitedPort": "80", "isPortOverdue": true}), "working failed failed"),
-            ("progress", json!({"finished": 1}), "working working working"),
-            ("progress", json!({"finished": 1, "isServer": true}), "working working failed"),
-            ("progress", json!({"failed": 1}), "failed failed failed"),
+            (
+                "progress",
+                json!(AppProgress { awaited_port: Some("80".into()), ..AppProgress::default() }),
+                "working pending pending",
+            ),
+            (
+                "progress",
+                json!(AppProgress {
+                    awaited_port: Some("80".into()),
+                    is_port_overdue: true,
+                    ..AppProgress::default()
+                }),
+                "working failed failed",
+            ),
+            (
+                "progress",
+                json!(AppProgress { finished: 1, ..AppProgress::default() }),
+                "working working working",
+            ),
+            (
+                "progress",
+                json!(AppProgress { finished: 1, is_server: true, ..AppProgress::default() }),
+                "working working failed",
+            ),
+            ("progress", json!(AppProgress { failed: 1, ..AppProgress::default() }), "failed failed failed"),
         ] {
             let app = app(field, value.clone());
             let kinds = [Demand::Started, Demand::Healthy, Demand::Settled]

@@ -222,7 +222,11 @@ mod tests {
         let warning = |rival: &str| compose::Location::default().problem(rival);
         let mut findings = Findings::default();
         for rival in ["/web", "/web2"] {
-            findings.add_scheduler_warning(warning(rival), &format!("/a and {rival} both claim path:x/"));
+            findings.add_scheduler_warning(
+                warning(rival),
+                &client::Diff::default(),
+                &format!("/a and {rival} both claim path:x/"),
+            );
         }
 
         drop_claim_warnings(&[Key::new(Kind::App, "/web")], &mut findings);
