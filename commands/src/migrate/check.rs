@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::{anyhow, ensure};
 use clap::{ArgMatches, Command};
+use client::room::Places;
 use command_line::connection::JsonFlag;
 use command_line::flags::{FlagSet, Flags, all_values};
 use command_line::invocation::{CommandResult, block_on, failed, provide_tls};
@@ -15,7 +16,6 @@ use super::clusters::Clusters;
 use super::inspect::Row;
 use super::old::OldCluster;
 use super::plan::{Consent, Entry, Planner};
-use super::room::Places;
 use super::selection::Inventory;
 use super::standing::MigrationStage;
 use super::{ClusterFlags, PlanFlags, Side, ids_argument};

@@ -171,16 +171,6 @@ fn volume_sets(tasks: Option<&Value>) -> Vec<VolumeSet> {
     tasks.into_iter().map(set).collect()
 }
 
-pub(super) fn has_persistent_volumes(definition: &Definition) -> bool {
-    match definition {
-        Definition::Pod(pod) => {
-            let mut other_keys = pod.volumes.items().iter().filter_map(|volume| volume.unknown.as_ref());
-            other_keys.any(|keys| keys["persistent"].is_object())
-        }
-        _ => definition.volumes().iter().any(|volume| volume.persistent_name().is_some()),
-    }
-}
-
 /// Removes a list from an object, and returns the objects in it.
 fn take(fields: &mut Map<String, Value>, name: &str) -> Vec<Map<String, Value>> {
     let Some(Value::Array(items)) = fields.remove(name) else { return Vec::new() };

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use anyhow::{bail, ensure};
 use api::definition::Definition;
 use clap::{Arg, ArgMatches, Command};
+use client::room::demand::has_persistent_volumes;
 use client::{Group, Marathon};
 use command_line::connection::{self, Connection, MarathonFlag};
 use command_line::flags::FlagSet;
@@ -15,12 +16,11 @@ use command_line::print;
 use http::Method;
 use serde_json::json;
 
-use super::DockerDefaultsFlag;
-use super::docker_labels;
-use super::exported::{Exported, ExportedGroup, Workload, has_persistent_volumes};
+use super::exported::{Exported, ExportedGroup, Workload};
 use super::inspect::{Inspector, Row, Schedulers, Subject, Verdict, set_count};
 use super::old::Source;
 use super::selection::read_marathon;
+use super::{DockerDefaultsFlag, docker_labels};
 
 model::flags! {
     pub struct ImportFlags {

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::admission::{Needs, Refusal};
 use api::definition::{Definition, JobDefinition};
+use client::room::{Demand, Places, Room};
 use client::{Agent, Chronos, Diff, Marathon, Master, Optional as _, Rejected, RoleQuotas};
 use command_line::print::{self, TextTable, visible};
 use futures_util::future::join_all;
@@ -16,10 +17,8 @@ use stack::MAX_PARALLEL;
 use stack::logic::volumes::records::Records;
 use stack::read::image_lookup::resolve_all;
 
-use super::demand::Demand;
 use super::exported::VolumeSet;
 use super::mounts::Mounts;
-use super::room::{Places, Room};
 use super::{docker_defaults, docker_labels, placement};
 
 /// The schedulers of tepui. Only the one for the inspected kind must be given.

@@ -7,7 +7,6 @@ mod apps;
 mod back;
 mod check;
 mod clusters;
-mod demand;
 mod docker_defaults;
 mod docker_labels;
 mod exported;
@@ -20,7 +19,6 @@ mod move_here;
 mod old;
 mod placement;
 mod plan;
-mod room;
 mod selection;
 mod standing;
 

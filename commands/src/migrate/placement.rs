@@ -3,11 +3,10 @@
 use api::admission::Needs;
 use api::constraints::is_hostname;
 use api::definition::Definition;
+use client::room::{Demand, RESOURCES, milli};
 use client::{Agent, view};
 use command_line::print::plain;
-use stack::logic::placement::amounts::{RESOURCES, TOLERANCE};
 
-use super::demand::Demand;
 use super::mounts::Mounts;
 
 api::responses! {
@@ -114,7 +113,7 @@ pub(super) fn candidates<'a>(definition: &Definition, agents: &'a [Agent]) -> Re
         let Some(amount) = definition.amount(resource) else { continue };
         let requirement = format!("has {resource}:{} free", plain(amount));
         narrow(
-            &|agent| agent.resources.amount(resource) + TOLERANCE >= amount,
+            &|agent| milli(agent.resources.amount(resource)) >= milli(amount),
             &requirement,
             "add an agent",
         )?;

@@ -1,15 +1,13 @@
 //! Checks that an agent can take volumes and the instances that run on them, before those are stopped. No I/O.
 
 use anyhow::{bail, ensure};
-use api::definition::AppDefinition;
+use api::definition::{AppDefinition, Definition};
+use client::room::{AgentRoom, Amounts, Demand, RESOURCES, milli};
 use client::{Agent, App, RoleQuotas, WithJson};
 use command_line::print::visible;
 use model::overview::amount_text;
 
 use super::Volume;
-
-/// Amounts have three decimals.
-const TOLERANCE: f64 = 0.0005;
 
 /// The specific host ports that an app needs: those of its port mappings, and with `requirePorts` the defined ones.
 fn fixed_ports(app: &WithJson<App>) -> Vec<u16> {
@@ -33,19 +31,16 @@ pub(super) fn check(agent: &Agent, moved: &[&Volume], apps: &[WithJson<App>]) ->
         "{host} is drained or deactivated, and starts no tasks; choose another agent, or run `tepui agents reactivate {host}`"
     );
 
-    let mut cpus = 0.0;
-    let mut mem = 0.0;
-    let mut gpus = 0.0;
-    let mut disk: f64 = moved.iter().map(|volume| volume.size).sum();
+    // Reservations are made of unreserved resources.
+    let disk: f64 = moved.iter().map(|volume| volume.size).sum();
+    let amounts = Amounts::from_fn(|name| if name == "disk" { disk } else { 0.0 });
+    let mut demands = vec![Demand { amounts, ..Demand::of_role("*") }];
     for app in apps {
         let count_on = |id: &str| app.tasks.iter().filter(|task| task.slave_id == id).count();
         // The other instances of a resident app have their own volumes.
         let max_instances = if moved.iter().all(|volume| volume.record.is_none()) { 1 } else { usize::MAX };
         let count = count_on(&first.agent_id).min(max_instances);
-        cpus += app.cpus * count as f64;
-        mem += app.mem * count as f64;
-        gpus += app.gpus * count as f64;
-        disk += app.disk * count as f64;
+        demands.push(demand_of(app, count));
 
         let id = visible(&app.id);
         let is_unique = app.constraints.iter().any(|constraint| *constraint == ["hostname", "UNIQUE"]);
@@ -62,18 +57,29 @@ pub(super) fn check(agent: &Agent, moved: &[&Volume], apps: &[WithJson<App>]) ->
         }
     }
 
-    for (name, needed) in [("cpus", cpus), ("mem", mem), ("gpus", gpus), ("disk", disk)] {
-        let free = agent.room(name, &Vec::from_iter(apps.iter().map(|app| app.role.as_str())));
-        ensure!(
-            needed <= free + TOLERANCE,
-            "the users of {} need {}, but {host} has {} free{}; make room there, or choose another agent",
-            first.reference(),
-            amount_text(name, needed),
-            amount_text(name, free),
-            client::describe_holds([agent])
-        );
+    let mut room = AgentRoom::new(agent);
+    let mut taken = Amounts::default();
+    for demand in &demands {
+        let free = room.free_for(demand);
+        if let Some(name) = RESOURCES.into_iter().find(|name| free.get(name) < demand.amounts.get(name)) {
+            bail!(
+                "the users of {} need {}, but {host} has {} free{}; make room there, or choose another agent",
+                first.reference(),
+                amount_text(name, demands.iter().map(|demand| demand.amounts.get(name).as_f64()).sum()),
+                amount_text(name, (free.get(name) + taken.get(name)).as_f64()),
+                client::describe_holds([agent])
+            );
+        }
+        room.take_amounts(demand, 1);
+        taken.add(demand.amounts);
     }
     Ok(())
+}
+
+/// What `count` instances of an app need together, without their volumes.
+fn demand_of(app: &WithJson<App>, count: usize) -> Demand {
+    let amounts = Amounts::from_fn(|name| app.amount(name) * count as f64);
+    Demand { amounts, ..Demand::of(&Definition::of_app(&app.json), &app.role) }
 }
 
 /// Checks that the disk quota has room for a second copy, since replaced persistent volumes keep their reservations.
@@ -84,7 +90,7 @@ pub(super) fn check_quota(quotas: &RoleQuotas, old: &[Volume]) -> anyhow::Result
             old.iter().filter(|volume| volume.role == role.name).map(|volume| volume.size).sum();
         let available = (limit - role.quota.consumed.amount("disk")).max(0.0);
         ensure!(
-            needed <= available + TOLERANCE,
+            milli(needed) <= milli(available),
             "the new copy needs {}, but the quota of {} has {} left; delete replaced volumes, or ask an admin",
             amount_text("disk", needed),
             visible(&role.name),

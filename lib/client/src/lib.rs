@@ -21,6 +21,7 @@ pub mod new_tokens;
 mod placement;
 mod pulls;
 mod reads;
+pub mod room;
 mod sandbox;
 mod scheduler;
 pub mod secrets;

@@ -1,5 +1,5 @@
-//! What a client can tell about one agent before a scheduler decides: whether it meets constraints, and how much room it
-//! has. No I/O.
+//! What a client can tell about one agent before a scheduler decides: whether it meets constraints, and what it
+//! holds. No I/O.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use model::overview::{NamedAmounts, amounts_text};
 use model::resources::Ranges;
 use serde_json::Value;
 
-use crate::mesos::{Agent, ListedResource};
+use crate::mesos::Agent;
 
 /// Maximum number of apps that the description of holds names.
 const MAX_NAMED_APPS: usize = 3;
@@ -66,43 +66,9 @@ impl Agent {
         ports
     }
 
-    /// The amount that this app's replicas can get in addition to the agent's [`room`](Self::room).
+    /// The amount that this app's replicas can get in addition to the agent's [room](crate::room).
     pub fn held_for(&self, app: &str, resource: &str) -> f64 {
         self.holds.iter().filter(|hold| hold.app == app).map(|hold| hold.resources.amount(resource)).sum()
-    }
-
-    /// The unused amount that is reserved for exactly this role, or unreserved if that is `*`. A reservation with labels
-    /// belongs to one instance, and doesn't count.
-    pub fn unused(&self, resource: &str, role: &str) -> f64 {
-        let used = self.used_resources_full.iter().filter(|used| used.name == resource);
-        if role == "*" {
-            let reserved: f64 =
-                self.reserved_resources.values().map(|reserved| reserved.amount(resource)).sum();
-            let used_reservations = used.filter(|used| self.reserved_resources.contains_key(&used.role));
-            let overlap: f64 = used_reservations.map(|used| used.scalar.value).sum();
-            return (self.resources.amount(resource) - reserved - self.taken(resource) + overlap).max(0.0);
-        }
-        let shared_amount = |listed: &ListedResource| {
-            if listed.name == resource && listed.reservation.labels.is_none() {
-                listed.scalar.value
-            } else {
-                0.0
-            }
-        };
-        let reserved: f64 =
-            self.reserved_resources_full.get(role).into_iter().flatten().map(shared_amount).sum();
-        (reserved - used.filter(|used| used.role == role).map(shared_amount).sum::<f64>()).max(0.0)
-    }
-
-    /// The amount of a resource that new tasks of these roles can get.
-    pub fn room(&self, resource: &str, roles: &[&str]) -> f64 {
-        // A role may also use the reservations of its ancestors. `Path` compares whole components.
-        let is_usable =
-            |reserved: &str| roles.iter().any(|role| std::path::Path::new(role).starts_with(reserved));
-        let unusable = self.reserved_resources.iter().filter(|(role, _)| !is_usable(role));
-        let reserved: f64 = unusable.map(|(_, resources)| resources.amount(resource)).sum();
-        // Usage and other roles' reservations may overlap, so only the larger of the two is subtracted.
-        (self.resources.amount(resource) - self.taken(resource).max(reserved)).max(0.0)
     }
 }
 
@@ -148,26 +114,12 @@ mod tests {
     }
 
     #[test]
-    fn unused_amounts_are_told_apart_by_role() {
-        let mem = |role: &str, value: f64| json!({"name": "mem", "role": role, "scalar": {"value": value}});
-        let mut resident = mem("db", 20.0);
-        resident["reservation"] = json!({"labels": {"labels": []}});
-        let agent: Agent = view(&json!({
-            "resources": {"mem": 100}, "used_resources": {"mem": 15}, "reserved_resources": {"db": {"mem": 60}},
-            "reserved_resources_full": {"db": [mem("db", 40.0), resident]},
-            "used_resources_full": [mem("*", 10.0), mem("db", 5.0)],
-        }));
-        assert_eq!(["*", "db", "web"].map(|role| agent.unused("mem", role)), [30.0, 35.0, 0.0]);
-    }
-
-    #[test]
     fn holds_are_room_only_for_their_apps() {
         let mut agent: Agent = view(&json!({
             "resources": {"mem": 100, "ports": "[80-81]"}, "used_resources": {"mem": 10},
             "held_resources": {"mem": 60, "gpus": 0, "ports": "[80-80]"},
             "holds": [{"app": "/shop/db", "resources": {"mem": 60}}],
         }));
-        assert_eq!([agent.room("mem", &["*"]), agent.unused("mem", "*")], [30.0, 30.0]);
         assert_eq!(["/shop/db", "/shop"].map(|app| agent.held_for(app, "mem")), [60.0, 0.0]);
         assert_eq!(agent.free_ports(), Ranges::one(81, 81));
 
@@ -175,18 +127,9 @@ mod tests {
         let newer: Agent = crate::view(&json!({
             "resources": {"mem": 100}, "used_resources": {"mem": 70}, "used_by_holds": {"mem": 60},
         }));
-        assert_eq!([newer.room("mem", &["*"]), newer.unused("mem", "*")], [30.0, 30.0]);
         assert_eq!(describe_holds([&newer]), "; 60 MiB mem are held for other apps");
         agent.holds.clear();
         assert_eq!(describe_holds([&agent]), "; 60 MiB mem are held for other apps");
         assert_eq!(describe_holds([&Agent::default()]), "");
-    }
-
-    #[test]
-    fn reservations_of_other_roles_are_not_room() {
-        let agent: Agent = view(&json!({
-            "resources": {"mem": 100}, "used_resources": {"mem": 10}, "reserved_resources": {"db": {"mem": 60}},
-        }));
-        assert_eq!([["web"], ["db"], ["db/eu"]].map(|roles| agent.room("mem", &roles)), [40.0, 90.0, 90.0]);
     }
 }

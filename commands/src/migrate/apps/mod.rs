@@ -9,21 +9,22 @@ mod watch;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use api::PathId;
 use api::definition::Definition;
+use client::room::demand::has_persistent_volumes;
 use client::{Deployment, Marathon, Masters, app_path, parse, pod_path};
 use command_line::flags::Flags;
 use command_line::print::{self, visible};
 use http::{Method, StatusCode};
 use sdk::http::HttpResponse;
 use serde_json::{Value, json};
+use status::Status;
 use tokio::time::{Instant, sleep};
 
-use super::exported::has_persistent_volumes;
 use super::inspect::set_count;
 use super::mounts::Mounts;
 use super::old::{Server, successful};
 use super::plan::{Entry, Planner};
 use super::{POLL_INTERVAL, Pace, Patience, Side};
-use status::Status;
+
 pub(super) use steps::Record;
 use steps::{Data, Handover, Step};
 use watch::Watch;

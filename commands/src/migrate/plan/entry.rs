@@ -1,11 +1,11 @@
 //! A workload in a plan, and whether it may move. No I/O.
 
 use api::definition::Definition;
+use client::room::demand::has_persistent_volumes;
 use command_line::print::visible;
 
 use super::super::Side;
 use super::super::apps::{Record, must_stop_first};
-use super::super::exported::has_persistent_volumes;
 use super::super::inspect::Verdict;
 use super::super::mounts::Mounts;
 use super::super::standing::{MigrationStage, runs};

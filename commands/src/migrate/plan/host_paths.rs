@@ -4,16 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::definition::{Definition, PodDefinition};
+use client::room::Room;
+use client::room::demand::{Demand, items};
 use client::{Agent, Master};
 use futures_util::future::join_all;
 use model::stacks::HostPath;
 use serde_json::{Value, json};
 use stack::MAX_PARALLEL;
 
-use super::super::demand::{Demand, items};
 use super::super::inspect::Verdict;
 use super::super::mounts::Mounts;
-use super::super::room::Room;
 use super::{Consent, Entry};
 
 /// A host without these files is on UTC, which a container then is too.

@@ -13,18 +13,19 @@ use std::collections::BTreeSet;
 
 use anyhow::ensure;
 use api::definition::Definition;
+use client::room::Demand;
+use client::room::demand::has_persistent_volumes;
 use client::{Deployment, Master};
 
 use super::apps::Record;
 use super::clusters::Clusters;
-use super::demand::Demand;
-use super::exported::has_persistent_volumes;
 use super::inspect::{Inspector, Schedulers, Subject, set_count};
 use super::mounts::Mounts;
 use super::old::Source;
 use super::selection::{Inventory, Selection};
 use super::standing::{MigrationStage, runs};
 use super::{Side, docker_labels, placement};
+
 pub(super) use entry::{Consent, Entry};
 
 pub(super) struct Planner<'a> {

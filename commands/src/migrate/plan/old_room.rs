@@ -1,14 +1,14 @@
 //! Places returning apps on the old cluster, which may have lost agents since their move.
 
 use anyhow::Context as _;
+use client::room::Room;
+use client::room::demand::has_persistent_volumes;
 use client::{Agent, AgentList, RoleQuotas};
 use command_line::print::visible;
 
-use super::super::exported::has_persistent_volumes;
 use super::super::inspect::set_count;
 use super::super::old::{OldCluster, Server, Source};
 use super::super::placement;
-use super::super::room::Room;
 use super::Entry;
 
 api::responses! {

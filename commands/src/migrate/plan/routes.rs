@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use api::PathId;
 use api::definition::Definition;
+use client::room::demand::{items, port_mappings, port_number};
 use client::{Master, json_request};
 use http::StatusCode;
 use routing::labels::{self, SERVICE_PORTS};
@@ -14,7 +15,6 @@ use stack::read::reachability::Reachability;
 use tokio::time::Instant;
 
 use super::super::clusters::Clusters;
-use super::super::demand::{items, port_mappings, port_number};
 use super::super::inspect::Verdict;
 use super::super::old::successful;
 use super::super::selection::Inventory;

@@ -38,6 +38,7 @@ mod restart_policies;
 mod restarts;
 mod roles;
 mod rollbacks;
+mod room;
 mod rules;
 mod samples;
 mod scheduler;

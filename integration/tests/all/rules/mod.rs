@@ -38,6 +38,7 @@ const PURE: &[&str] = &[
     "services/dns/src/logic",
     "services/ensemble/src/logic",
     "lib/routing/src",
+    "lib/client/src/room",
     "lib/stack/src/logic",
 ];
 

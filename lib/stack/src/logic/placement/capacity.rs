@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use api::labels::{START_FIRST, UPDATE_ORDER_LABEL, UPDATE_PARALLELISM_LABEL};
+use client::room::{self, AgentRoom, Amounts, RESOURCES, milli};
 use client::{Agent, App, Capacity, RoleQuota, WorkloadShare};
 use compose::stack::{Kind, Object};
 use model::overview::amount_text;
 
-use super::amounts::{Amounts, RESOURCES, TOLERANCE};
 use crate::logic::planner::agents::AgentState;
 use crate::logic::planner::facts::{Facts, Step};
 use crate::logic::planner::findings::Findings;
@@ -19,15 +19,6 @@ struct Demand<'a> {
     action: &'a Action,
     live: Option<&'a App>,
     usage: &'a Usage<'a>,
-}
-
-fn amount_of(app: &App, resource: &str) -> f64 {
-    match resource {
-        "cpus" => app.cpus,
-        "mem" => app.mem,
-        "disk" => app.disk,
-        _ => app.gpus,
-    }
 }
 
 /// The stack's part of the resources in use: its instances, and the holds of its replicas.
@@ -54,15 +45,21 @@ impl<'a> Usage<'a> {
         }
 
         // A missing instance may have started since Marathon's answer, and must not block the fix of its crash loop.
-        let each = amount_of(app, resource);
+        let each = app.amount(resource);
         let held: f64 = self.agents.iter().map(|agent| agent.held_for(&app.id, resource)).sum();
         (each * app.tasks.len() as f64 + held).max(each * app.instances as f64)
+    }
+
+    /// Gives back what an app takes on an agent.
+    fn release(&self, app: &App, room: &mut AgentRoom<'_>) {
+        room.release(&app.role, Amounts::from_fn(|name| self.taken_by(app, room.agent, name)));
     }
 
     /// What an app takes on one agent.
     fn taken_by(&self, app: &App, agent: &Agent, resource: &str) -> f64 {
         let Some(shares) = &self.shares else {
-            return amount_of(app, resource) * instances_on(app, agent) + agent.held_for(&app.id, resource);
+            return app.amount(resource) * f64::from(instances_on(app, agent))
+                + agent.held_for(&app.id, resource);
         };
 
         let share =
@@ -71,8 +68,8 @@ impl<'a> Usage<'a> {
     }
 }
 
-fn instances_on(app: &App, agent: &Agent) -> f64 {
-    app.tasks.iter().filter(|task| task.slave_id == agent.id).count() as f64
+fn instances_on(app: &App, agent: &Agent) -> u32 {
+    app.tasks.iter().map(|task| u32::from(task.slave_id == agent.id)).sum()
 }
 
 /// Whether a rolling update starts a new instance before it stops an old one. That is the default for several instances.
@@ -91,7 +88,7 @@ impl Demand<'_> {
             _ => None,
         };
         let defined = self.object.definition.amount(resource).or(planned);
-        defined.or(self.live.map(|app| amount_of(app, resource))).unwrap_or_default()
+        defined.or(self.live.map(|app| app.amount(resource))).unwrap_or_default()
     }
 
     /// The desired number of instances; `None` for one on each agent.
@@ -119,17 +116,17 @@ impl Demand<'_> {
     }
 
     /// The most instances that an agent takes. A deactivated one only takes back the replicas that have their room there.
-    fn limit_on(&self, agent: &Agent) -> f64 {
+    fn limit_on(&self, agent: &Agent) -> u32 {
         if agent.active {
-            return f64::INFINITY;
+            return u32::MAX;
         }
-        let Some(app) = self.live else { return 0.0 };
+        let Some(app) = self.live else { return 0 };
         if !agent.deactivated || self.object.kind != Kind::App || self.starts_first() {
-            return 0.0;
+            return 0;
         }
 
         let has_room = RESOURCES.iter().any(|name| self.usage.taken_by(app, agent, name) > 0.0);
-        instances_on(app, agent).max(f64::from(u8::from(has_room)))
+        instances_on(app, agent).max(u32::from(has_room))
     }
 }
 
@@ -190,7 +187,7 @@ pub fn restarts_start_first(app: &App) -> bool {
 pub fn require_spare_quota(app: &App, quotas: &[RoleQuota]) -> anyhow::Result<()> {
     let Some(role) = quotas.iter().find(|role| role.name == app.role) else { return Ok(()) };
     anyhow::ensure!(
-        Amounts::left_of(role).places_for(Amounts::from_fn(|name| amount_of(app, name))) >= 1.0,
+        Amounts::left_of(role).places_for(Amounts::from_fn(|name| app.amount(name))) > 0,
         "{}: the quota of {} has no room for the instance that starts first; use `tepui compose -p {} stop` and \
          `start`, or set update_config.order to stop-first",
         app.id,
@@ -239,7 +236,7 @@ fn check_quota(
 
         let worst =
             role_demands.iter().map(|demand| (demand, peak(demand))).max_by(|a, b| a.1.total_cmp(&b.1));
-        if let Some((demand, needed)) = worst.filter(|(_, needed)| *needed > left + TOLERANCE) {
+        if let Some((demand, needed)) = worst.filter(|(_, needed)| milli(*needed) > milli(left)) {
             let [needed, left, limit] = [needed, left, limit].map(|amount| amount_text(resource, amount));
             let order = if demand.starts_first() { ", set update_config.order to stop-first" } else { "" };
             findings.errors.push(demand.object.location.problem(format!(
@@ -265,50 +262,48 @@ fn check_room(
     let mut apps: Vec<&Demand<'_>> =
         demands.iter().filter(|demand| stops_any && !demand.object.one_shot).collect();
 
-    let live = demands.iter().filter_map(|demand| demand.live.map(|app| &app.role));
-    let roles: Vec<&str> = live.chain(new_roles.values()).map(String::as_str).collect();
     let states: BTreeMap<&String, &AgentState> =
         states.iter().map(|state| (&state.agent.id, state)).collect();
     let no_app = App::default();
 
-    let mut free = Vec::new();
-    for agent in usage.agents {
-        free.push(Amounts::from_fn(|name| {
-            let freed: f64 = stopped.iter().map(|app| usage.taken_by(app, agent, name)).sum();
-            agent.room(name, &roles) + freed
-        }));
+    let mut rooms: Vec<AgentRoom<'_>> = usage.agents.iter().map(AgentRoom::new).collect();
+    for room in &mut rooms {
+        stopped.iter().for_each(|app| usage.release(app, room));
     }
 
     // Replaced apps are placed first, beginning with the ones that don't grow, since they make room for the others.
     apps.sort_by_key(|demand| {
-        (!is_replaced(demand), RESOURCES.iter().any(|name| demand.growth(name) > TOLERANCE))
+        (!is_replaced(demand), RESOURCES.iter().any(|name| milli(demand.growth(name)) > milli(0.0)))
     });
     for demand in apps {
         let app = demand.live.unwrap_or(&no_app);
-        let needs = Amounts::from_fn(|name| demand.each(name));
+        let role = new_roles.get(&demand.object.id).unwrap_or(&app.role);
+        let amounts = Amounts::from_fn(|name| demand.each(name));
+        let needs = room::Demand { amounts, ..room::Demand::of(&demand.object.definition, role) };
         let mut volumes = demand.object.definition.named_volumes();
         volumes.retain(|path| states.values().any(|state| state.has_volume(path)));
-        let desired = demand.count().unwrap_or(1.0);
+        let desired = demand.object.definition.count().number().unwrap_or(1);
         let mut missing = desired;
         let mut candidates = Vec::new();
         let mut closed = None;
 
-        let mut places: Vec<_> = usage.agents.iter().zip(&mut free).collect();
+        let mut ordered: Vec<_> = rooms.iter_mut().collect();
         // Agents that already run the app come first, and get back what its old instances hold.
-        places.sort_by_key(|(agent, _)| instances_on(app, agent) < 1.0);
-        for (agent, free) in places {
-            free.add(1.0, Amounts::from_fn(|name| usage.taken_by(app, agent, name)));
+        ordered.sort_by_key(|room| instances_on(app, room.agent) == 0);
+        for room in ordered {
+            let agent = room.agent;
+            usage.release(app, room);
 
             let state = states.get(&agent.id);
-            let has_volumes = instances_on(app, agent) > 0.0
+            let has_volumes = instances_on(app, agent) > 0
                 || volumes.iter().all(|path| state.is_some_and(|state| state.has_volume(path)));
             if !has_volumes || !agent.meets_all(demand.object.definition.constraints()) {
                 continue;
             }
 
-            let places = free.places_for(needs).min(missing);
+            let places = room.places_for(&needs).min(missing);
             let count = places.min(demand.limit_on(agent));
-            free.add(-count, needs);
+            room.take_amounts(&needs, count);
             missing -= count;
             if agent.active {
                 candidates.push(agent);
@@ -317,7 +312,7 @@ fn check_room(
             }
         }
 
-        if missing > 0.0 {
+        if missing > 0 {
             let remedy = match closed {
                 Some(host) => {
                     format!("{host} has room, but is deactivated; run `tepui agents reactivate {host}`")
@@ -329,7 +324,7 @@ fn check_room(
                  no active agent with its constraints and volumes has room for {missing} of {desired} new \
                  instances ({} each){}; {remedy}",
                 demand.object.id,
-                needs.describe(),
+                amounts.describe(),
                 client::describe_holds(candidates)
             )));
         }

@@ -6,7 +6,6 @@
 //! A set stays where its data is, or where it runs. A new one that uses its host goes to the stack's home agent: that of
 //! the other such sets, unless another agent has more of its host paths.
 
-pub mod amounts;
 pub mod capacity;
 pub mod hosts;
 pub mod requirements;
@@ -18,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::definition::Definition;
 use api::labels::EXISTING_PATHS_LABEL;
 use client::Agent;
+use client::room::{self, AgentRoom, Amounts, milli};
 use compose::stack::{Object, PlacementSet, Stack};
 use model::overview::FieldChange;
 use model::replicas::replica_of;
@@ -521,18 +521,20 @@ impl<'a> Placer<'a> {
         let role = top.as_ref().map_or("", |top| top.as_str().trim_start_matches('/'));
         let rank = |state: &AgentState| {
             let promised = self.promised.get(state.agent.id.as_str()).map_or(&[][..], Vec::as_slice);
-            let free = |name| {
-                let held = demand.members.iter().map(|member| state.agent.held_for(&member.id, name));
-                state.agent.room(name, &[role]) + held.sum::<f64>()
-            };
-            let cpus = free("cpus") - promised.iter().map(|other| other.cpus).sum::<f64>();
-            let mem = free("mem") - promised.iter().map(|other| other.mem).sum::<f64>();
+            let mut room = AgentRoom::new(&state.agent);
+            let held =
+                |name| demand.members.iter().map(|member| state.agent.held_for(&member.id, name)).sum();
+            room.release(role, Amounts::from_fn(held));
+            let free = room.free_for(&room::Demand::of_role(role));
+            let cpus = free.get("cpus") - milli(promised.iter().map(|other| other.cpus).sum());
+            let mem = free.get("mem") - milli(promised.iter().map(|other| other.mem).sum());
             let is_taken = |port: &u16| {
                 state.agent.is_port_taken(*port) || promised.iter().any(|other| other.ports.contains(port))
             };
             let (all_paths, home_needs) = &self.at_home;
             let needs = if demand.uses_host { *home_needs } else { [set.cpus, set.mem] };
-            let has_room = cpus >= needs[0] && mem >= needs[1] && !set.ports.iter().any(is_taken);
+            let has_room =
+                cpus >= milli(needs[0]) && mem >= milli(needs[1]) && !set.ports.iter().any(is_taken);
 
             let has_content = |path: &&str| self.hosts.find(state, path) == Some(HostPath::Present);
             let is_empty_path = |path: &&str| self.hosts.find(state, path) == Some(HostPath::Empty);
@@ -556,10 +558,7 @@ impl<'a> Placer<'a> {
         };
 
         // The last of equal agents wins, so the list is reversed.
-        let best = self.agents.iter().rev().filter(fits).max_by(|a, b| {
-            let (a, b) = (rank(a), rank(b));
-            a.0.cmp(&b.0).then(a.1.total_cmp(&b.1))
-        });
+        let best = self.agents.iter().rev().filter(fits).max_by_key(|state| rank(state));
         let best = best.ok_or_else(|| PlacementError::NoAgent {
             cpus: client::text::plain(set.cpus),
             mem: client::text::plain(set.mem),

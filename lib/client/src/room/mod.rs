@@ -1,22 +1,26 @@
-//! Places the instances of one workload after the other into the free resources of a cluster. No I/O.
+//! The one rule for "does it fit?", for `apply`, `volume move` and `migrate`. No I/O.
 //!
+//! A [`Room`] places the instances of one workload after the other, each into an [`AgentRoom`].
 //! It chooses agents as Marathon does, since a cleverer packing would promise room that the scheduler doesn't find.
+
+mod agent;
+mod amounts;
+pub mod demand;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::{Agent, RoleQuotas};
-use model::resources::Ranges;
-use stack::logic::placement::amounts::Amounts;
-
-use super::demand::Demand;
+pub use self::agent::AgentRoom;
+pub use self::amounts::{Amounts, RESOURCES, milli};
+pub use self::demand::Demand;
+use crate::{Agent, RoleQuotas};
 
 /// The number of instances on each host.
-pub(super) type Places = BTreeMap<String, u32>;
+pub type Places = BTreeMap<String, u32>;
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum NoRoom {
+pub enum NoRoom {
     #[error("the quota of {role} has room for only {fitting} of its {count} instances ({each} each){}; raise it", beside(*.earlier))]
-    Quota { role: String, fitting: f64, count: u32, each: String, earlier: usize },
+    Quota { role: String, fitting: u32, count: u32, each: String, earlier: usize },
     #[error("only {fitting} of its {count} instances ({each} each) fit on the agents{}; add an agent that suits it", beside(*.earlier))]
     Agents { fitting: u32, count: u32, each: String, earlier: usize },
 }
@@ -30,54 +34,11 @@ fn beside(earlier: usize) -> String {
 }
 
 #[derive(Clone)]
-pub(super) struct Room<'a> {
+pub struct Room<'a> {
     agents: Vec<AgentRoom<'a>>,
     /// What is left of each role's quota.
     quotas: BTreeMap<String, Amounts>,
     placed_workloads: usize,
-}
-
-#[derive(Clone)]
-struct AgentRoom<'a> {
-    agent: &'a Agent,
-    /// Free amounts by role. Reservations come first, since they are used first.
-    pools: Vec<(&'a str, Amounts)>,
-    ports: Ranges,
-}
-
-impl<'a> AgentRoom<'a> {
-    fn new(agent: &'a Agent) -> AgentRoom<'a> {
-        let roles = agent.reserved_resources.keys().map(String::as_str).chain(["*"]);
-        let pools = roles.map(|role| (role, Amounts::from_fn(|name| agent.unused(name, role)))).collect();
-        AgentRoom { agent, pools, ports: agent.free_ports() }
-    }
-
-    fn free_for(&self, demand: &Demand) -> Amounts {
-        let mut free = Amounts::default();
-        for (_, amounts) in self.pools.iter().filter(|(role, _)| demand.accepts(role)) {
-            free.add(1.0, *amounts);
-        }
-        free
-    }
-
-    fn fits(&self, demand: &Demand) -> bool {
-        self.free_for(demand).places_for(demand.amounts) >= 1.0
-            && demand.fixed_ports().all(|port| self.ports.contains(&Ranges::one(port.into(), port.into())))
-            && self.ports.numbers().take(demand.ports.len()).count() == demand.ports.len()
-    }
-
-    fn take(&mut self, demand: &Demand) {
-        let mut needs = demand.amounts;
-        for (_, amounts) in self.pools.iter_mut().filter(|(role, _)| demand.accepts(role)) {
-            needs = amounts.take(needs);
-        }
-        for port in &demand.ports {
-            // Marathon picks at random. The middle of a range is the least likely to be another app's fixed port.
-            let any_port = self.ports.pairs().last().map_or(0, |(first, last)| first.midpoint(*last));
-            let number = if *port == 0 { any_port } else { u64::from(*port) };
-            self.ports.subtract(&Ranges::one(number, number));
-        }
-    }
 }
 
 /// A constraint that relates the instances of a workload to each other.
@@ -144,10 +105,10 @@ impl<'a> Room<'a> {
         let mut each = demand.amounts.describe();
         if let Some(quota) = after.quotas.get_mut(&demand.role) {
             let fitting = quota.places_for(demand.amounts);
-            if fitting < f64::from(count) {
+            if fitting < count {
                 return Err(NoRoom::Quota { role: demand.role.clone(), fitting, count, each, earlier });
             }
-            quota.add(-f64::from(count), demand.amounts);
+            quota.take(&mut demand.amounts.times(count));
         }
 
         let places = after.fill(demand, count, agents);
@@ -180,7 +141,7 @@ impl<'a> Room<'a> {
                 )
             };
             let best = candidates.iter_mut().min_by(|room, other| {
-                let by_cpus = || other.free_for(demand).cpus().total_cmp(&room.free_for(demand).cpus());
+                let by_cpus = || other.free_for(demand).get("cpus").cmp(&room.free_for(demand).get("cpus"));
                 crowding(room.agent).cmp(&crowding(other.agent)).then_with(by_cpus)
             });
             let Some(room) = best else { break };
@@ -199,11 +160,11 @@ impl<'a> Room<'a> {
 
 #[cfg(test)]
 mod tests {
-    use client::view;
+    use api::definition::{Definition, PodDefinition};
     use serde_json::{Value, json};
 
-    use super::super::exported::Exported;
     use super::*;
+    use crate::view;
 
     /// Places the workloads in order on two agents. Returns the hosts of each, or `-`.
     fn plan(workloads: &[Value]) -> Vec<String> {
@@ -220,7 +181,11 @@ mod tests {
         let place = |workload: &Value| {
             let mut json = workload.clone();
             json["id"] = "/app".into();
-            let definition = Exported::of(json).workloads.pop_first().unwrap().1.definition;
+            let definition = if json["containers"].is_array() {
+                Definition::Pod(Box::new(PodDefinition::from_json(&json)))
+            } else {
+                Definition::of_app(&json)
+            };
             let count = definition.count().number().unwrap();
             match room.place(&Demand::of(&definition, "*"), count, &["a", "b"].map(str::to_owned).into()) {
                 Ok(places) => places.iter().map(|(host, count)| host.repeat(*count as usize)).collect(),

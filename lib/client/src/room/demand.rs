@@ -2,12 +2,11 @@
 
 use api::definition::Definition;
 use serde_json::Value;
-use stack::logic::placement::amounts::Amounts;
 
-use super::exported::has_persistent_volumes;
+use super::Amounts;
 
-#[derive(Clone, Debug)]
-pub(super) struct Demand {
+#[derive(Clone, Debug, Default)]
+pub struct Demand {
     pub amounts: Amounts,
     /// Its host ports, with 0 for any free one.
     pub ports: Vec<u16>,
@@ -22,7 +21,7 @@ impl Demand {
     pub fn of(definition: &Definition, default_role: &str) -> Demand {
         let json = definition.to_json();
         let placement = json.pointer("/scheduling/placement").unwrap_or(&json);
-        let mut accepted_roles: Vec<String> = client::view(&placement["acceptedResourceRoles"]);
+        let mut accepted_roles: Vec<String> = crate::view(&placement["acceptedResourceRoles"]);
         // Marathon: reservations are made of unreserved resources.
         if has_persistent_volumes(definition) {
             accepted_roles = vec!["*".to_owned()];
@@ -34,6 +33,11 @@ impl Demand {
             role: json["role"].as_str().unwrap_or(default_role).to_owned(),
             accepted_roles: (!accepted_roles.is_empty()).then_some(accepted_roles),
         }
+    }
+
+    /// An instance of a role that needs nothing.
+    pub fn of_role(role: &str) -> Demand {
+        Demand { role: role.to_owned(), ..Demand::default() }
     }
 
     pub fn fixed_ports(&self) -> impl Iterator<Item = u16> {
@@ -50,11 +54,11 @@ impl Demand {
     }
 }
 
-pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
+pub fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
-pub(super) fn port_number(value: &Value) -> Option<u16> {
+pub fn port_number(value: &Value) -> Option<u16> {
     value.as_u64()?.try_into().ok()
 }
 
@@ -88,7 +92,7 @@ fn amount(definition: &Definition, json: &Value, resource: &str) -> f64 {
 }
 
 /// The port mappings of an app, in the format of any version of Marathon.
-pub(super) fn port_mappings(app: &Value) -> Vec<&Value> {
+pub fn port_mappings(app: &Value) -> Vec<&Value> {
     let container = &app["container"];
     let mappings: Vec<&Value> = items(&container["portMappings"]).collect();
     if mappings.is_empty() { items(&container["docker"]["portMappings"]).collect() } else { mappings }
@@ -103,4 +107,14 @@ fn host_ports(definition: &Definition, json: &Value) -> Vec<u16> {
     let numbers = items(&json["portDefinitions"]).map(|port| &port["port"]).chain(items(&json["ports"]));
     let is_required = json["requirePorts"] == true;
     numbers.map(|number| if is_required { port_number(number).unwrap_or(0) } else { 0 }).collect()
+}
+
+pub fn has_persistent_volumes(definition: &Definition) -> bool {
+    match definition {
+        Definition::Pod(pod) => {
+            let mut other_keys = pod.volumes.items().iter().filter_map(|volume| volume.unknown.as_ref());
+            other_keys.any(|keys| keys["persistent"].is_object())
+        }
+        _ => definition.volumes().iter().any(|volume| volume.persistent_name().is_some()),
+    }
 }
