@@ -28,7 +28,7 @@ pub struct AgentClient {
     leader: watch::Receiver<Option<Leader>>,
     id: String,
     /// The agent's own address. It gets requests, without credentials, if no master forwards them: none leads, or the
-    /// master or the agent is too old.
+    /// master or the agent is too old. A service never uses it for a user, who may not reach it themselves.
     address: HostPort,
 }
 
@@ -60,18 +60,23 @@ impl AgentClient {
 
     /// Sends a request and reads the whole response. If the master doesn't forward it, tries the agent directly.
     pub async fn send(&self, request: &HttpRequest) -> Result<HttpResponse> {
-        let Some(master) = self.master() else { return Ok(self.http.forward(&self.address, request).await?) };
+        let Some(master) = self.master() else {
+            return Ok(self.direct_route(None)?.http.forward(&self.address, request).await?);
+        };
         let answer =
             send_with_retry(&self.http, &master, &with_prefix(&self.path_at_master(), request)).await;
         // The master has forwarded the request, so this is the agent's own response, whatever its status.
         if answer.as_ref().is_ok_and(|reply| !is_from_master(reply)) {
             return Ok(answer?);
         }
-        match self.http.forward(&self.address, request).await {
-            Ok(reply) if reply.status != StatusCode::UNAUTHORIZED => Ok(reply),
-            // The master's response explains more than the agent's.
-            _ => Err(answer.map_or_else(Into::into, |reply| Error::refused(&reply, refusal(&reply)))),
+        if let Ok(route) = self.direct_route(None)
+            && let Ok(reply) = route.http.forward(&route.to, request).await
+            && reply.status != StatusCode::UNAUTHORIZED
+        {
+            return Ok(reply);
         }
+        // The master's response explains more than the agent's.
+        Err(answer.map_or_else(Into::into, |reply| Error::refused(&reply, refusal(&reply))))
     }
 
     pub async fn get<T: Response>(&self, path: &str) -> Result<T> {
@@ -85,7 +90,7 @@ impl AgentClient {
 
     /// Sends a request and returns its response as soon as the headers have arrived.
     pub async fn open(&self, request: &HttpRequest) -> Result<StreamingResponse> {
-        let route = self.find_route().await;
+        let route = self.find_route().await?;
         let response = route.http.open(&route.to, &with_prefix(&route.path, request)).await;
         route.with_refusal(response)
     }
@@ -96,29 +101,32 @@ impl AgentClient {
         request: &HttpRequest,
         pieces: mpsc::Receiver<Bytes>,
     ) -> Result<StreamingResponse> {
-        let route = self.find_route().await;
+        let route = self.find_route().await?;
         let response = route.http.upload(&route.to, &with_prefix(&route.path, request), pieces).await;
         route.with_refusal(response)
     }
 
+    /// `refusal` is why the master doesn't forward requests.
+    fn direct_route(&self, refusal: Option<String>) -> Result<Route> {
+        if self.http.is_delegated() {
+            let why = refusal.unwrap_or_else(|| "no master leads".to_owned());
+            return Err(Error::NotForwarded { why, source: None });
+        }
+        Ok(Route { http: self.http.without_login(), to: self.address.clone(), path: String::new(), refusal })
+    }
+
     /// Checks with a harmless request whether the master forwards requests, because the requests that follow can't be
     /// repeated.
-    async fn find_route(&self) -> Route {
-        let direct_route = |refusal| Route {
-            http: self.http.without_login(),
-            to: self.address.clone(),
-            path: String::new(),
-            refusal,
-        };
-        let Some(master) = self.master() else { return direct_route(None) };
+    async fn find_route(&self) -> Result<Route> {
+        let Some(master) = self.master() else { return self.direct_route(None) };
         let path = self.path_at_master();
         let health = HttpRequest { timeout: ROUTE_TIMEOUT, ..HttpRequest::get(format!("{path}/health")) };
         match send_with_retry(&self.http, &master, &health).await {
             Ok(reply) if reply.headers.contains_key(FROM_AGENT) => {
-                Route { http: self.http.clone(), to: reply.from, path, refusal: None }
+                Ok(Route { http: self.http.clone(), to: reply.from, path, refusal: None })
             }
-            Ok(reply) => direct_route(Some(refusal(&reply))),
-            Err(error) => direct_route(Some(error_chain(&error))),
+            Ok(reply) => self.direct_route(Some(refusal(&reply))),
+            Err(error) => self.direct_route(Some(error_chain(&error))),
         }
     }
 }
@@ -223,6 +231,20 @@ mod tests {
             let path = if expected[1] == 0 { "/agent/S%201/api/v1?a=b" } else { "/api/v1?a=b" };
             assert_eq!(*last, format!("GET {path} HTTP/1.1"));
         }
+    }
+
+    #[tokio::test]
+    async fn a_service_reaches_agents_for_its_user_only_through_the_master() {
+        let refusal = "HTTP/1.1 403 Forbidden\r\nContent-Length: 4\r\nConnection: close\r\n\r\nwhy?";
+        let (master, _master_requests) = server(refusal).await;
+        let (agent, mut agent_requests) = server("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").await;
+        let client =
+            AgentClient::of_master(HttpClient::new().on_behalf_of(Default::default()), master, "S1", agent);
+
+        let request = HttpRequest::get("/state");
+        assert!(client.send(&request).await.unwrap_err().to_string().contains("why?"));
+        assert!(client.open(&request).await.unwrap_err().to_string().contains("why?"));
+        assert!(agent_requests.try_recv().is_err());
     }
 
     #[tokio::test]

@@ -129,6 +129,17 @@ impl Server {
         self.login.clone().map(|login| (AUTHORIZATION, login)).into_iter().chain(address)
     }
 
+    /// The same client for another address.
+    #[must_use]
+    pub fn with_address(&self, address: HostPort) -> Server {
+        Server { address: watch::channel(Some(address.into())).1, ..self.clone() }
+    }
+
+    /// The user's HTTP client and this server's current address, for the code that the CLI uses too.
+    pub fn connection(&self) -> Result<(HttpClient, HostPort), RequestError> {
+        Ok((self.client.on_behalf_of(self.user_headers().collect()), self.address()?))
+    }
+
     pub(crate) fn address(&self) -> Result<HostPort, RequestError> {
         let leader = self.address.borrow();
         leader.as_ref().map(|leader| leader.address.clone()).ok_or(RequestError::NoLeader)

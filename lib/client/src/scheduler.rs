@@ -93,6 +93,8 @@ pub struct SchedulerClient {
     warning: Option<String>,
     /// Shows a warning to the user.
     warn: fn(&str),
+    /// Stands in for the master that the scheduler reports.
+    master: Option<Master>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -123,7 +125,13 @@ impl SchedulerClient {
         warning: Option<String>,
         warn: fn(&str),
     ) -> SchedulerClient {
-        SchedulerClient { http, locator, last_address: Mutex::default(), name, warning, warn }
+        SchedulerClient { http, locator, last_address: Mutex::default(), name, warning, warn, master: None }
+    }
+
+    /// Makes this the scheduler's master, whichever address the scheduler reports.
+    #[must_use]
+    pub fn with_master(self, master: Master) -> SchedulerClient {
+        SchedulerClient { master: Some(master), ..self }
     }
 
     /// Silences the warnings in responses, for callers that take them from a dry run, where they can name the workload.
@@ -135,7 +143,7 @@ impl SchedulerClient {
             self.warning.iter().for_each(|warning| (self.warn)(warning));
         }
         let quiet = SchedulerClient::new(self.name, self.http.clone(), self.locator.clone(), None, |_| ());
-        SchedulerClient { last_address: Mutex::new(last_address), ..quiet }
+        SchedulerClient { last_address: Mutex::new(last_address), master: self.master.clone(), ..quiet }
     }
 
     /// Sends a request, and prints the warnings in its response.
@@ -225,6 +233,10 @@ impl SchedulerClient {
         reported: &str,
         masters: Option<Masters>,
     ) -> Result<Registration> {
+        if let Some(master) = self.master.clone() {
+            return Ok(Registration { master, framework });
+        }
+
         let reported = || {
             // With a gateway, the masters are reached through it too, whatever address the scheduler reports.
             let locator = match self.http.gateway() {

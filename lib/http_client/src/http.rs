@@ -198,6 +198,8 @@ pub struct HttpClient {
     connector: Connector,
     /// `Authorization` header of every request.
     login: Option<AuthHeader>,
+    /// The headers that identify the user, if a service sends the requests on behalf of one.
+    user: Option<Arc<HeaderMap>>,
     pool: Pool<Connector, Full<Bytes>>,
     /// Prefix of the paths of requests to a gateway.
     prefix: &'static str,
@@ -228,7 +230,7 @@ impl HttpClient {
     fn with_connector(connector: Connector, login: Option<AuthHeader>) -> HttpClient {
         let mut pool = Pool::builder(Executor);
         let pool = pool.pool_idle_timeout(Duration::from_secs(20)).build(connector.clone());
-        HttpClient { connector, login, pool, prefix: "" }
+        HttpClient { connector, login, user: None, pool, prefix: "" }
     }
 
     /// A client whose requests for the first of these gateways go to any of them that accepts a connection.
@@ -266,7 +268,18 @@ impl HttpClient {
     /// The same client without its credentials, for requests that carry their own.
     #[must_use]
     pub fn without_login(&self) -> HttpClient {
-        HttpClient { login: None, ..self.clone() }
+        HttpClient { login: None, user: None, ..self.clone() }
+    }
+
+    /// The same client for a service that acts for a user. Each request has these headers in place of its credentials.
+    #[must_use]
+    pub fn on_behalf_of(&self, user: HeaderMap) -> HttpClient {
+        HttpClient { login: None, user: Some(Arc::new(user)), ..self.clone() }
+    }
+
+    /// Whether it acts [on behalf of](HttpClient::on_behalf_of) a user.
+    pub fn is_delegated(&self) -> bool {
+        self.user.is_some()
     }
 
     pub(crate) fn connector(&self) -> &Connector {
@@ -364,6 +377,9 @@ impl HttpClient {
         let mut builder =
             Request::builder().method(request.method.clone()).uri(uri).header(HOST, to.to_string());
         for (name, value) in &request.headers {
+            builder = builder.header(name, value);
+        }
+        for (name, value) in self.user.iter().flat_map(|user| user.iter()) {
             builder = builder.header(name, value);
         }
         if let Some(login) = &self.login {
