@@ -1,10 +1,50 @@
-//! Prints the progress of deploys.
+//! Prints the progress of deploys and of copies of volumes.
+
+use std::cell::RefCell;
+use std::time::{Duration, Instant};
 
 use command_line::print;
+use indicatif::{ProgressBar, ProgressStyle};
 use stack::progress::Progress;
 
 /// Longer lines of a task's output are cut.
 const MAX_WIDTH: usize = 500;
+/// Interval between lines about a copy without a terminal.
+const LINE_INTERVAL: Duration = Duration::from_secs(10);
+
+thread_local! {
+    /// A command copies one volume at a time.
+    static METER: RefCell<Option<Meter>> = const { RefCell::new(None) };
+}
+
+/// A progress bar on a terminal, and otherwise an occasional line.
+struct Meter {
+    bar: ProgressBar,
+    printed: Instant,
+}
+
+impl Meter {
+    fn new(volume: String) -> Meter {
+        let style = ProgressStyle::with_template("{prefix}: {msg} ({elapsed})");
+        let bar =
+            ProgressBar::new_spinner().with_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner()));
+        Meter { bar: bar.with_prefix(volume), printed: Instant::now() }
+    }
+
+    fn show(&mut self, amount: String) {
+        if self.bar.is_hidden() && self.printed.elapsed() >= LINE_INTERVAL {
+            self.printed = Instant::now();
+            print::note(format_args!("{}: {amount}", self.bar.prefix()));
+        }
+        self.bar.set_message(amount);
+    }
+}
+
+impl Drop for Meter {
+    fn drop(&mut self) {
+        self.bar.finish_and_clear();
+    }
+}
 
 /// Makes this process print all progress.
 pub fn install() {
@@ -22,6 +62,10 @@ fn show(progress: Progress) {
                 "{reason}; waiting for that command to finish (--force_unlock takes over)"
             ));
         }
+        Progress::Copying { volume, amount } => {
+            METER.with_borrow_mut(|meter| meter.get_or_insert_with(|| Meter::new(volume)).show(amount));
+        }
+        Progress::CopyEnded => METER.set(None),
         Progress::Output { workload, file, lines } => print::note(describe_output(&workload, file, &lines)),
     }
 }

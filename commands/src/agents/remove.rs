@@ -23,9 +23,9 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use stack::logic::volumes::records::Records;
 use stack::progress::warn_if_unknown;
+use stack::volumes::listing::fetch_reservations;
 
 use super::{agent_argument, agent_of, call, check, choose, search};
-use crate::reservation;
 
 model::flags! {
     pub struct RemoveFlags {
@@ -341,7 +341,7 @@ pub(super) async fn fetch_volumes(
     }
 
     for volume in
-        reservation::fetch(master, "agent_id", &agent.id).await?.into_iter().filter_map(|row| row.volume)
+        fetch_reservations(master, "agent_id", &agent.id).await?.into_iter().filter_map(|row| row.volume)
     {
         if volumes.iter().all(|listed| listed.volume != volume) {
             volumes.push(Volume { volume, app: None, is_replaced: false, has_backup: false });

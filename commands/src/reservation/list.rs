@@ -7,8 +7,7 @@ use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, TextTable};
 use model::overview::Reservation;
 use serde_json::json;
-
-use super::fetch;
+use stack::volumes::listing::fetch_reservations;
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<connection::MasterClientFlags>();
 
@@ -26,7 +25,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let words: Vec<&str> =
         matches.get_many::<String>("words").into_iter().flatten().map(String::as_str).collect();
-    let rows = with_master(flags, async |master| fetch(&master, "q", &words.join(" ")).await)?;
+    let rows = with_master(flags, async |master| fetch_reservations(&master, "q", &words.join(" ")).await)?;
     finish(if as_json { print::json(&json!({"reservations": rows})) } else { table(rows).print() })
 }
 

@@ -9,8 +9,7 @@ use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, visible};
 use model::overview::Reservation;
 use serde_json::json;
-
-use super::fetch;
+use stack::volumes::listing::fetch_reservations;
 
 model::flags! {
     pub struct ReleaseFlags {
@@ -47,7 +46,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 
 /// Releases a reservation, or destroys a volume if `deletes_files` allows it. Returns its row as it was before.
 pub async fn release(master: &Master, id: &str, deletes_files: bool) -> anyhow::Result<Reservation> {
-    let Some(row) = fetch(master, "id", id).await?.into_iter().find(|row| row.id == id) else {
+    let Some(row) = fetch_reservations(master, "id", id).await?.into_iter().find(|row| row.id == id) else {
         bail!(
             "there is no reservation or volume with the id '{}'; see `tepui reservation list`",
             visible(id)

@@ -5,12 +5,11 @@ use std::time::Duration;
 use clap::{ArgMatches, Command};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, finish};
-use command_line::print::{self, visible};
-use model::volumes::transfers::{Step, Transfer};
+use command_line::print;
 use serde_json::json;
 
 use super::delete::ChangeFlags;
-use super::session::{transfer, with_session};
+use super::session::with_session;
 use super::{volume_argument, volume_of};
 
 model::flags! {
@@ -32,19 +31,10 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let max_pause = flags.typed::<CopyFlags>().max_pause.get()?;
-    let done = with_session(flags, async |session| {
+    let (done, text) = with_session(flags, async |session| {
         let volume = session.find(&session.volumes().await?, volume_of(matches)).await?;
-        volume.require_present()?;
-        let job = transfer(&volume.agent_id, &volume.reference(), "backup", Step::Backup)?;
-        session.complete(&Transfer { max_pause, ..job }).await
+        session.back_up(&volume, max_pause).await
     })?;
-    let saved: Vec<String> = done.saved.iter().map(|(volume, id)| format!("{volume} as {id:.8}")).collect();
-    let text = format!(
-        "backed up {}: {}, paused for {:.1} s",
-        saved.join(", "),
-        print::bytes(done.total),
-        done.pause_secs
-    );
     let result = json!({"backups": done.saved, "bytes": done.total, "pause_secs": done.pause_secs});
-    finish(print::result(as_json, &result, &visible(&text)))
+    finish(print::result(as_json, &result, &text))
 }

@@ -2,7 +2,6 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::{ArgMatches, Command};
 use command_line::flags::{FlagSet, Flags};
@@ -13,12 +12,14 @@ use model::volumes::backups::{BackupStatus, DuePurge};
 use model::volumes::lines::UNTAGGED;
 use model::volumes::transfers::{Backup, BackupCompleteness, Progress, Step, VolumeRef};
 use serde_json::{Value, json};
+use stack::volumes::backup_list::BackupList;
+use stack::volumes::listing::fetch_unreachable;
+use stack::volumes::session::transfer;
+use stack::volumes::{Volume, age};
 
-use super::backup_list::BackupList;
-use super::list::fetch_unreachable;
 use super::quota::describe_share;
-use super::session::{Session, confirm, transfer, with_session};
-use super::{Volume, is_below, paths_for, volume_argument, volume_of};
+use super::session::{CommandSession, confirm, with_session};
+use super::{is_below, paths_for, volume_argument, volume_of};
 
 model::flags! {
     pub struct BackupsFlags {
@@ -43,14 +44,8 @@ pub(super) fn describe(command: Command) -> Command {
     )
 }
 
-/// The age of a time in seconds since the epoch.
-pub(super) fn age(time: u64) -> String {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    client::status::span(now.saturating_sub(time))
-}
-
 /// Has the master record the backups in the target.
-pub(super) async fn scan(session: &Session<'_>) -> anyhow::Result<Progress> {
+pub(super) async fn scan(session: &CommandSession<'_>) -> anyhow::Result<Progress> {
     let target = VolumeRef { role: "*".to_owned(), name: "target".to_owned() };
     let job = transfer(&session.reader(None).await?, &target, "scan", Step::Scan)?;
     session.complete(&job).await
@@ -71,7 +66,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 }
 
 /// The table and JSON for the backups of one volume, or an overview of the volumes below a path or of all volumes.
-async fn fetch(session: &Session<'_>, target: &str, shows_all: bool) -> anyhow::Result<(TextTable, Value)> {
+async fn fetch(
+    session: &CommandSession<'_>,
+    target: &str,
+    shows_all: bool,
+) -> anyhow::Result<(TextTable, Value)> {
     let mut volumes = session.volumes().await?;
     volumes.extend(Box::pin(fetch_unreachable(&session.master(), &session.marathon, &volumes)).await?);
     let mut rows = summarize(&session.backups.statuses, &volumes);
@@ -158,7 +157,7 @@ fn is_last_before_revert(statuses: &[BackupStatus], list: &BackupList, backup: &
 }
 
 /// How long a backup stays.
-fn describe_lifetime(session: &Session<'_>, list: &BackupList, backup: &Backup) -> String {
+fn describe_lifetime(session: &CommandSession<'_>, list: &BackupList, backup: &Backup) -> String {
     let name = list.name_in(backup);
     let may_expire = backup.is_scheduled() && !is_last_before_revert(&session.backups.statuses, list, backup);
     let is_exclusive = !backup.is_shared;
@@ -346,7 +345,7 @@ pub(super) fn cancel_purge(flags: &Flags, target: &str) -> CommandResult {
 }
 
 /// Reads all data of the repositories that have backups of the volumes at or below a path.
-async fn verify(session: &Session<'_>, target: &str) -> anyhow::Result<()> {
+async fn verify(session: &CommandSession<'_>, target: &str) -> anyhow::Result<()> {
     session.require_current_master()?;
     let paths = paths_for(&session.master(), target).await?;
     let volumes = session.backups.statuses.iter().map(|status| &status.volume);

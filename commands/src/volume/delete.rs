@@ -11,8 +11,10 @@ use model::overview::VolumeState;
 use model::volumes::Presence;
 use serde_json::json;
 use stack::read::trashed::fetch_trash;
+use stack::volumes::Kind;
+use stack::volumes::listing::fetch_all;
 
-use super::{Kind, dependents, fetch_all, find, volume_argument, volume_of};
+use super::{dependents, find, volume_argument, volume_of};
 
 model::flags! {
     pub struct ChangeFlags {

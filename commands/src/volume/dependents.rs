@@ -10,9 +10,10 @@ use command_line::flags::Flags;
 use model::overview::VolumeState;
 use model::replicas::{is_of_app, replica_of};
 use stack::logic::volumes::records::Records;
+use stack::volumes::Volume;
+use stack::volumes::jobs::Jobs;
 
-use super::Volume;
-use super::jobs::Jobs;
+use super::session::{as_failure, job_source};
 
 api::responses! {
     struct Definitions { apps: Vec<WithJson<App>> }
@@ -67,7 +68,7 @@ pub(super) async fn of(
     let apps = fetch_apps(flags, marathon).await?;
     let mounting = apps.iter().filter(|app| will_mount(app, &Definition::of_app(&app.json), &volume.volume));
     let mut names: Vec<String> = mounting.map(|app| app.id.clone()).collect();
-    let jobs = Jobs::of(flags, std::slice::from_ref(volume), &[]).await?;
+    let jobs = Jobs::of(job_source(flags).map_err(as_failure)?, std::slice::from_ref(volume), &[]).await?;
     names.extend(jobs.mounting(volume).await?.iter().map(|name| format!("the job {name}")));
     Ok(names)
 }

@@ -16,12 +16,15 @@ use model::volumes::transfers::Step;
 use ring::digest::{SHA256, digest};
 use sdk::http::HttpRequest;
 use stack::progress::warn_if_unknown;
+use stack::volumes::listing::fetch_all;
+use stack::volumes::session::{random, transfer};
+use stack::volumes::users::retry;
+use stack::volumes::{Volume, handover};
 use wire::query::encode;
 
 use super::restore::{Restore, parts};
-use super::session::{Session, random, transfer};
-use super::users::retry;
-use super::{Volume, change_trash, fetch_all, find, handover};
+use super::session::CommandSession;
+use super::{change_trash, find};
 
 /// How many bytes of a reservation's UUID identify the directories.
 const HASH_BYTES: usize = 12;
@@ -51,7 +54,7 @@ pub(crate) struct Directory {
 
 /// The directories with these persistence ids on all agents, as far as the user may see them.
 pub(crate) async fn measure(flags: &Flags, ids: &[&String]) -> anyhow::Result<Vec<Directory>> {
-    let session = Session::open(flags).await?;
+    let session = CommandSession::open(flags).await?;
     let master = session.master();
     let volumes = Box::pin(fetch_all(&master, &session.marathon)).await?;
     let mut directories = Vec::new();
@@ -77,7 +80,7 @@ pub(crate) async fn attach(
     ids: &[String],
     earlier: Earlier,
 ) -> anyhow::Result<()> {
-    let session = Session::open(flags).await?;
+    let session = CommandSession::open(flags).await?;
     if earlier == Earlier::Keep && is_attached(&session, app, ids).await? {
         return Ok(());
     }
@@ -112,7 +115,7 @@ pub(super) async fn find_all<'a>(
 }
 
 /// Whether an instance of the app already has a copy of the directories with these ids.
-async fn is_attached(session: &Session<'_>, app: &PathId, ids: &[String]) -> anyhow::Result<bool> {
+async fn is_attached(session: &CommandSession<'_>, app: &PathId, ids: &[String]) -> anyhow::Result<bool> {
     let listed: Volumes = retry(|| session.marathon.get("/v2/volumes")).await?;
     let app_volumes = listed.apps.iter().find(|entry| entry.id == app.as_str());
     Ok(app_volumes.is_some_and(|app_volumes| {
@@ -216,7 +219,7 @@ fn match_names<'a>(
 }
 
 pub(super) struct Attachment<'a> {
-    pub session: &'a Session<'a>,
+    pub session: &'a CommandSession<'a>,
     pub app: &'a PathId,
     /// The instance whose volumes are replaced.
     pub instance: Option<&'a str>,

@@ -14,10 +14,11 @@ use command_line::print::{self, visible};
 use hyper::body::Bytes;
 use model::volumes::transfers::{Step, Transfer};
 use serde_json::json;
+use stack::volumes::session::{Meter, random, transfer};
 
 use super::backup::CopyFlags;
 use super::lookup::text_of;
-use super::session::{Meter, Session, random, transfer, with_session};
+use super::session::{CommandSession, with_session};
 use super::{volume_argument, volume_of};
 
 pub(super) use super::backup::FLAGS;
@@ -71,7 +72,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 }
 
 /// Downloads the archive into a partial file, which a repeated command resumes, and renames it when it is complete.
-async fn save(session: &Session<'_>, job: &Transfer, name: &str) -> anyhow::Result<u64> {
+async fn save(session: &CommandSession<'_>, job: &Transfer, name: &str) -> anyhow::Result<u64> {
     let part_of = |run: &str| format!("{name}.{}.part", stack::read::named_volumes::id_of("export", run));
     let mut progress = session.poll(job).await?;
     // An earlier export whose partial file is gone can't be resumed, so a new one is started.
@@ -95,13 +96,13 @@ async fn save(session: &Session<'_>, job: &Transfer, name: &str) -> anyhow::Resu
 
 /// Writes the archive of this `run` of the export from `offset` on, and returns its total size.
 async fn download(
-    session: &Session<'_>,
+    session: &CommandSession<'_>,
     job: &Transfer,
     run: &str,
     mut offset: u64,
     output: &mut impl Write,
 ) -> anyhow::Result<u64> {
-    let mut meter = Meter::new(&job.volume);
+    let meter = Meter::new(&job.volume);
     let total = session.poll(job).await?.total;
     loop {
         let chunk = session.chunk(job, run, offset, Bytes::new()).await?;

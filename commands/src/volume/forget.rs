@@ -9,9 +9,11 @@ use command_line::print::{self, visible};
 use model::overview::VolumeState;
 use model::volumes::transfers::Step;
 use serde_json::json;
+use stack::volumes::Volume;
+use stack::volumes::listing::fetch_all;
 
-use super::session::{Session, with_session};
-use super::{Volume, fetch_all, find, volume_argument, volume_of};
+use super::session::{CommandSession, with_session};
+use super::{find, volume_argument, volume_of};
 
 pub(super) use super::delete::CHANGE_FLAGS as FLAGS;
 
@@ -44,7 +46,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         })
         .await?;
         if volume.is_reverted {
-            accept(&Session::open(flags).await?, volume).await?;
+            accept(&CommandSession::open(flags).await?, volume).await?;
             return Ok(volume.clone());
         }
 
@@ -70,7 +72,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 }
 
 /// Makes the data of a reverted volume count as current.
-async fn accept(session: &Session<'_>, volume: &Volume) -> anyhow::Result<()> {
+async fn accept(session: &CommandSession<'_>, volume: &Volume) -> anyhow::Result<()> {
     volume.require_present()?;
     Box::pin(session.step(&volume.agent_id, &volume.reference(), Step::Accept)).await.map(drop)
 }

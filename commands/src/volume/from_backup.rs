@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{bail, ensure};
 use api::PathId;
 use client::{AppVolumes, Volumes};
 use command_line::flags::Flags;
@@ -11,20 +11,18 @@ use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, visible};
 use model::overview::VolumeState;
 use model::volumes::backups::BackupStatus;
-use model::volumes::operations::Source;
-use model::volumes::transfers::{Backup, Companion, VolumeRef};
+use model::volumes::transfers::VolumeRef;
 use serde_json::{Value, json};
 use stack::logic::volumes::records::Records;
+use stack::volumes::Host;
+use stack::volumes::backup_list::NoBackups;
+use stack::volumes::follow::Interrupted;
+use stack::volumes::restore::{Choice, Restore, choose_companions, note_left_out, warn_of_different_moments};
+use stack::volumes::session::RETRY_INTERVAL;
 use tokio::time::{Instant, sleep};
 
-use super::backup_list::{BackupList, NoBackups};
-use super::backups::age;
-use super::follow::Interrupted;
-use super::lookup::Host;
-use super::session::{RETRY_INTERVAL, Session, confirm, with_session};
-use super::switch::Switch;
-use super::users::{group_of, workloads};
-use super::{Volume, is_below, paths_for};
+use super::session::{CommandSession, confirm, with_session};
+use super::{images, is_below, paths_for};
 
 const SCAN_TIMEOUT: Duration = Duration::from_secs(30);
 const UNSCANNED: &str =
@@ -40,30 +38,6 @@ pub(super) struct Request<'a> {
     pub is_confirmed: bool,
     /// Whether the other named volumes of the backup's set are restored too.
     pub takes_set: bool,
-}
-
-/// The backup that a volume gets.
-struct Choice {
-    volume: VolumeRef,
-    /// The volume's name in the backup.
-    from: VolumeRef,
-    backup: Backup,
-    /// The id of the copy that gets replaced, if the volume has one.
-    copy_id: Option<String>,
-}
-
-impl Choice {
-    fn of(list: &BackupList, backup: Backup) -> Choice {
-        Choice { volume: list.volume.clone(), from: list.name_in(&backup).clone(), backup, copy_id: None }
-    }
-
-    fn current<'a>(&self, volumes: &'a [Volume]) -> Option<&'a Volume> {
-        volumes.iter().find(|volume| Some(&volume.id) == self.copy_id.as_ref())
-    }
-
-    fn source(&self) -> Source {
-        Source::Backup { from: self.from.clone(), id: self.backup.id.clone() }
-    }
 }
 
 /// A volume that has got the data of a backup.
@@ -89,9 +63,6 @@ pub(super) fn run(flags: &Flags, request: &Request<'_>) -> CommandResult {
         let choice = Box::pin(choose(session, request)).await?;
         let volumes = session.volumes().await?;
         let companions = if request.takes_set { choose_companions(&volumes, &choice) } else { Vec::new() };
-        for Choice { volume, backup, .. } in &companions {
-            print::note(format_args!("{volume}: restored too, from {:.8} of the same moment", backup.id));
-        }
         if request.copy.is_none() {
             note_left_out(&volumes, &choice, &Vec::from_iter([&choice].into_iter().chain(&companions)));
         }
@@ -101,7 +72,7 @@ pub(super) fn run(flags: &Flags, request: &Request<'_>) -> CommandResult {
 }
 
 /// Finds the backup that a request means, and tells the user about it.
-async fn choose(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result<Choice> {
+async fn choose(session: &CommandSession<'_>, request: &Request<'_>) -> anyhow::Result<Choice> {
     let volumes = session.volumes().await?;
     let (volume, current) = session.resolve(&volumes, request.volume).await?;
     let is_persistent = volume.path().is_none() && request.copy.is_none();
@@ -116,121 +87,12 @@ async fn choose(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result<
     }
 
     let to = session.destination(request.to, current.as_ref()).await?;
-    let list = session.list_with_earlier(&to.id, &volume).await?;
-    let backup = list.choose(request.backup, current.as_ref(), &volumes)?;
-
-    let backup_age = age(backup.time_ms / 1000);
-    let size = print::bytes(backup.bytes);
-    print::note(visible(&format!(
-        "{volume}: the backup {:.8} is {backup_age} old, and has {size}",
-        backup.id
-    )));
-    if let Some(newer) = find_newer_stray(&session.backups.statuses, &volume) {
-        print::note(format_args!(
-            "{volume}: the app's volume {newer} has a later backup; `--missing` takes the latest ones"
-        ));
-    }
-    for remark in list.remarks_on(&backup, is_latest) {
-        print::note(remark);
-    }
-
-    Ok(Choice { copy_id: current.map(|copy| copy.id), ..Choice::of(&list, backup) })
-}
-
-/// A later volume of the same app, if only the target knows both. Nothing tells whether it has replaced this one.
-fn find_newer_stray<'a>(statuses: &'a [BackupStatus], volume: &VolumeRef) -> Option<&'a VolumeRef> {
-    let strays = || statuses.iter().filter(|status| status.history.is_foreign && !status.history.is_replaced);
-    let backed_up = strays().find(|status| status.volume == *volume)?.history.succeeded;
-    let app = VolumeRef::app_of(&volume.name);
-    let others = strays()
-        .filter(|other| VolumeRef::app_of(&other.volume.name) == app && !are_siblings(volume, &other.volume));
-    let newest = others.max_by_key(|other| other.history.succeeded)?;
-    (newest.history.succeeded > backed_up).then_some(&newest.volume)
-}
-
-/// The backups of the other named volumes in a set. A volume that was deleted since stays so.
-fn choose_companions(volumes: &[Volume], choice: &Choice) -> Vec<Choice> {
-    let agent = choice.current(volumes).map(|copy| &copy.agent_id);
-    let choose = |Companion { volume, id }: &Companion| {
-        let copies = volumes.iter().filter(|copy| copy.record.is_some() && copy.reference() == *volume);
-        let current = copies.max_by_key(|copy| (copy.is_bound(), Some(&copy.agent_id) == agent))?;
-        let backup = Backup { id: id.clone(), ..choice.backup.clone() };
-        Some(Choice {
-            volume: volume.clone(),
-            from: volume.clone(),
-            backup,
-            copy_id: Some(current.id.clone()),
-        })
-    };
-    choice.backup.companions.iter().filter_map(choose).collect()
-}
-
-/// Whether two volumes belong to one instance, which adopts all of its persistent volumes at once.
-fn are_siblings(volume: &VolumeRef, other: &VolumeRef) -> bool {
-    other.role == volume.role && other.instance().is_some() && other.instance() == volume.instance()
-}
-
-/// Names the volumes that belong with a restored one, but keep their data. `chosen` are all that the command restores.
-fn note_left_out(volumes: &[Volume], choice: &Choice, chosen: &[&Choice]) {
-    let is_restored = |other: &VolumeRef| {
-        chosen.iter().any(|choice| {
-            [&choice.volume, &choice.from].into_iter().any(|name| name == other || are_siblings(name, other))
-        })
-    };
-    let companions = &choice.backup.companions;
-
-    // The other instances of an app share a set, but no data.
-    let is_related = |other: &VolumeRef| other.path().is_some() || choice.from.path().is_some();
-    let left_out = companions
-        .iter()
-        .map(|companion| &companion.volume)
-        .filter(|other| is_related(other) && !is_restored(other));
-    let left_out: Vec<String> = left_out.map(VolumeRef::to_string).collect();
-    if !left_out.is_empty() {
-        print::note(format_args!(
-            "warning: this doesn't restore {}, from the same set. Volumes of different moments can break a database; \
-             `tepui volume restore {} --backup={:.8} --whole_set` restores the named ones together",
-            left_out.join(", "),
-            choice.volume,
-            choice.backup.id
-        ));
-    }
-
-    let Some(current) = choice.current(volumes) else { return };
-    for other in group_of(volumes, current).iter().map(Volume::reference) {
-        if !is_restored(&other) && companions.iter().all(|companion| companion.volume != other) {
-            print::note(format_args!("{other}: has the same users, and is not restored by this command"));
-        }
-    }
-}
-
-/// Warns about volumes of one workload or one set whose latest backups are of different moments.
-fn warn_of_different_moments(volumes: &[Volume], chosen: &[&Choice]) {
-    let users = |choice: &Choice| choice.current(volumes).map(workloads).unwrap_or_default();
-    let was_with = |choice: &Choice, other: &Choice| {
-        other.from.path().is_some()
-            && choice.backup.companions.iter().any(|companion| companion.volume == other.from)
-    };
-    for (index, choice) in chosen.iter().enumerate() {
-        let is_apart = |other: &&&Choice| {
-            let is_tied = !users(other).is_disjoint(&users(choice))
-                || was_with(choice, other)
-                || was_with(other, choice);
-            is_tied && other.backup.time_ms != choice.backup.time_ms
-        };
-        if let Some(other) = chosen[..index].iter().find(is_apart) {
-            print::note(format_args!(
-                "warning: {} and {} have the same users, but their last backups are of different moments; a schedule that \
-                 covers both saves them together",
-                other.volume, choice.volume
-            ));
-        }
-    }
+    Choice::find(session, &volumes, (&volume, current.as_ref()), &to.id, request.backup).await
 }
 
 /// The names of the volumes at or below a path that are gone. For a persistent instance with backups,
 /// the list has only one of its volumes.
-async fn find_missing(session: &Session<'_>, target: &str) -> anyhow::Result<Vec<String>> {
+async fn find_missing(session: &CommandSession<'_>, target: &str) -> anyhow::Result<Vec<String>> {
     let paths = paths_for(&session.master(), target).await?;
     let volumes = session.volumes().await?;
     let missing_volumes = volumes
@@ -279,7 +141,7 @@ fn find_lost_instances(app: &AppVolumes, statuses: &[&BackupStatus]) -> Vec<Stri
 }
 
 /// Waits until a restored cluster has found the backups that followed its state. Returns false if that takes too long.
-async fn await_scan(session: &Session<'_>) -> anyhow::Result<bool> {
+async fn await_scan(session: &CommandSession<'_>) -> anyhow::Result<bool> {
     let deadline = Instant::now() + SCAN_TIMEOUT;
     while Records::fetch(&session.master()).await?.list.awaits_scan {
         if Instant::now() > deadline {
@@ -329,7 +191,7 @@ pub(super) fn run_for_missing(flags: &Flags, request: &Request<'_>) -> CommandRe
 
 /// Chooses all backups first, so that the volumes of a set stay together whatever reaches the target meanwhile.
 async fn restore_missing(
-    session: &Session<'_>,
+    session: &CommandSession<'_>,
     request: &Request<'_>,
     names: &[String],
 ) -> anyhow::Result<Vec<Restored>> {
@@ -374,31 +236,9 @@ async fn restore_missing(
     Ok(restored)
 }
 
-/// The backup of another volume of the same instance: that of the same set, or else the nearest one.
-async fn choose_sibling(
-    session: &Session<'_>,
-    to: &Host,
-    sibling: &VolumeRef,
-    first: &Backup,
-) -> anyhow::Result<Choice> {
-    let list = session.list_with_earlier(&to.id, sibling).await?;
-    let companion =
-        list.all().find(|backup| first.companions.iter().any(|companion| companion.id == backup.id));
-    let nearest = || list.complete.iter().min_by_key(|backup| backup.time_ms.abs_diff(first.time_ms));
-    let backup = companion.or_else(nearest);
-    let backup =
-        backup.with_context(|| format!("{sibling} of the same instance has no backup; use --as=NAME"))?;
-    let moment = if backup.time_ms == first.time_ms { "" } else { ", and of another moment" };
-    print::note(format_args!(
-        "{sibling}: restored too, from a backup that is {} old{moment}",
-        age(backup.time_ms / 1000)
-    ));
-    Ok(Choice::of(&list, backup.clone()))
-}
-
 /// Restores a backup as a new copy, or in place with `companions` and the other volumes of its instance.
 async fn restore(
-    session: &Session<'_>,
+    session: &CommandSession<'_>,
     request: &Request<'_>,
     choice: &Choice,
     companions: &[Choice],
@@ -407,6 +247,7 @@ async fn restore(
     let (volume, current) = session.resolve(&volumes, request.volume).await?;
     let to = session.destination(request.to, current.as_ref()).await?;
     let backup_id = choice.backup.id.clone();
+    let jobs = session.job_source()?;
 
     if let Some(name) = request.copy {
         let copy = match volume.path() {
@@ -415,39 +256,21 @@ async fn restore(
             }
             _ => session.named(name).await?,
         };
-        ensure!(
-            volumes.iter().all(|existing| existing.volume != copy.name),
-            "{copy} exists; choose another name"
-        );
-
-        let switch = Switch::plan(session, &volumes, Vec::new(), to.clone()).await?;
-        Box::pin(switch.run(vec![(copy.clone(), choice.source())])).await?;
+        Restore::as_copy(session, jobs, &volumes, choice, &copy, to.clone()).await?.run().await?;
         return Ok(Restored { volume: copy, to, backup_id });
     }
 
-    let backed_up = session.backups.statuses.iter().map(|status| status.volume.clone());
-    let known_volumes = backed_up.chain(volumes.iter().map(Volume::reference));
-    let siblings: BTreeSet<VolumeRef> =
-        known_volumes.filter(|other| *other != volume && are_siblings(&volume, other)).collect();
-    let mut parts = vec![(volume.clone(), choice.source())];
-    for sibling in &siblings {
-        let sibling_choice = Box::pin(choose_sibling(session, &to, sibling, &choice.backup)).await?;
-        parts.push((sibling.clone(), sibling_choice.source()));
-    }
-
-    let mut replaced: Vec<Volume> = current.iter().flat_map(|current| group_of(&volumes, current)).collect();
-    replaced.retain(|copy| copy.reference() == volume || siblings.contains(&copy.reference()));
-    for companion in companions {
-        parts.push((companion.volume.clone(), companion.source()));
-        replaced.extend(companion.current(&volumes).cloned());
-    }
-
-    let mut switch = Switch::plan(session, &volumes, replaced, to.clone()).await?;
+    // An earlier restore of this command may have changed the volume's copy.
+    let choice = choice.clone().for_copy(current.as_ref());
+    let mut restore =
+        Box::pin(Restore::in_place(session, jobs, &volumes, &choice, companions, to.clone())).await?;
+    let switch = &mut restore.switch;
+    Box::pin(images::pull_for(switch)).await?;
     switch.app.clone_from(&request.app);
     switch.instance = request.instance.map(str::to_owned);
     if volume.path().is_none() || switch.replaces_data() {
         confirm(&switch.consequence(), request.is_confirmed)?;
     }
-    Box::pin(switch.run(parts)).await?;
+    restore.run().await?;
     Ok(Restored { volume, to, backup_id })
 }

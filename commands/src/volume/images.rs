@@ -5,10 +5,11 @@ use api::PathId;
 use client::app_path;
 use command_line::print::visible;
 use model::image_pull::{PullRequest, PullState, unpinned};
+use stack::volumes::Host;
+use stack::volumes::session::Session;
+use stack::volumes::switch::Switch;
+use stack::volumes::users::retry;
 
-use super::lookup::Host;
-use super::session::Session;
-use super::users::retry;
 use crate::image_pull::{self, Forbidden};
 
 api::responses! {
@@ -17,8 +18,16 @@ api::responses! {
     struct AppPulls { pulls: Vec<PullRequest> }
 }
 
+/// Pulls the images of the apps that must stop to change their agent.
+pub(super) async fn pull_for(switch: &Switch<'_>) -> anyhow::Result<()> {
+    for app in switch.moving_apps().await? {
+        pull(switch.session, &app, &switch.to).await?;
+    }
+    Ok(())
+}
+
 /// Fails if the agent can't get an image of the app or pod.
-pub(super) async fn pull(session: &Session<'_>, app: &PathId, to: &Host) -> anyhow::Result<()> {
+async fn pull(session: &Session, app: &PathId, to: &Host) -> anyhow::Result<()> {
     let path = format!("{}?embed=pulls", app_path(app));
     let response: AppResponse = retry(|| session.marathon.get(&path)).await?;
 
@@ -31,7 +40,7 @@ pub(super) async fn pull(session: &Session<'_>, app: &PathId, to: &Host) -> anyh
     Ok(())
 }
 
-async fn pull_image(session: &Session<'_>, request: PullRequest) -> anyhow::Result<()> {
+async fn pull_image(session: &Session, request: PullRequest) -> anyhow::Result<()> {
     let results = match Box::pin(image_pull::follow(&session.masters, request, true)).await {
         // Moving a volume doesn't require the right to launch tasks, as a pull does.
         Err(error) if error.is::<Forbidden>() => return Ok(()),

@@ -13,12 +13,13 @@ use command_line::print::{self, visible};
 use model::volumes::operations::Source;
 use model::volumes::transfers::{CHUNK_BYTES, Step, VolumeRef};
 use serde_json::json;
+use stack::volumes::session::{Meter, random, transfer};
+use stack::volumes::switch::Switch;
 
 use super::delete::ChangeFlags;
 use super::lookup::{text_of, to_argument};
-use super::session::{Meter, Session, confirm, random, transfer, with_session};
-use super::switch::Switch;
-use super::{volume_argument, volume_of};
+use super::session::{CommandSession, confirm, with_session};
+use super::{images, volume_argument, volume_of};
 
 model::flags! {
     pub struct ImportFlags {
@@ -62,7 +63,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let volumes = session.volumes().await?;
         let (volume, current) = session.resolve(&volumes, volume_of(matches)).await?;
         let to = session.destination(text_of(matches, "to"), current.as_ref()).await?;
-        let switch = Switch::plan(session, &volumes, Vec::from_iter(current), to).await?;
+        let switch =
+            Switch::plan(session, session.job_source()?, &volumes, Vec::from_iter(current), to).await?;
+        Box::pin(images::pull_for(&switch)).await?;
         if switch.replaces_data() || volume.path().is_none() {
             confirm(&switch.consequence(), is_confirmed)?;
         }
@@ -78,7 +81,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 
 /// Uploads the archive in chunks, resuming an earlier upload of the same file. Returns the run that has staged the data.
 async fn upload(
-    session: &Session<'_>,
+    session: &CommandSession<'_>,
     agent: &str,
     volume: &VolumeRef,
     mut file: &File,
@@ -98,7 +101,7 @@ async fn upload(
         file.seek(SeekFrom::Start(offset))?;
     }
 
-    let mut meter = Meter::new(volume);
+    let meter = Meter::new(volume);
     let mut is_sent = progress.outcome.is_some();
     // The last chunk is empty, and marks the end.
     while !is_sent {

@@ -3,15 +3,17 @@
 use std::time::Duration;
 
 use clap::{ArgMatches, Command};
-use client::{AgentList, Marathon, Master, Volumes};
 use command_line::connection::{self, Connection, MarathonFlag, with_master};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, TextTable};
 use model::overview::VolumeState;
 use serde_json::json;
+use stack::volumes::listing::{fetch_all, fetch_unreachable};
+use stack::volumes::{Kind, Volume, age, jobs};
 
-use super::{Kind, Volume, dependents, fetch_all, jobs};
+use super::dependents;
+use super::session::job_source;
 
 model::flags! {
     pub struct ListFlags {
@@ -34,7 +36,7 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let marathon = Connection::new(flags).marathon()?;
-    let chronos = Connection::new(flags).chronos()?;
+    let job_source = job_source(flags)?;
     let as_json = flags.json()?;
     let is_wide = flags.typed::<ListFlags>().wide.get()?;
     let volumes = with_master(flags, async |master| {
@@ -47,7 +49,7 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
             }
         }
         if listed.iter().any(|volume| volume.state == VolumeState::Unused && volume.kind == Kind::Named) {
-            match Box::pin(jobs::fetch_jobs(flags, &chronos)).await {
+            match Box::pin(job_source.fetch()).await {
                 Ok(definitions) => jobs::mark_waiting(&mut listed, &definitions),
                 Err(error) => print::note(format_args!("the jobs of unused volumes are unknown: {error:#}")),
             }
@@ -55,61 +57,6 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
         anyhow::Ok(listed)
     })?;
     finish(if as_json { print::json(&json!({"volumes": volumes})) } else { table(volumes, is_wide).print() })
-}
-
-/// The persistent volumes on agents that are not registered, which only Marathon knows. They have no ID meanwhile.
-pub(super) async fn fetch_unreachable(
-    master: &Master,
-    marathon: &Marathon,
-    listed: &[Volume],
-) -> anyhow::Result<Vec<Volume>> {
-    let AgentList { recovered_slaves, lost_slaves, .. } = master.get("/slaves").await?;
-    let away: Vec<String> = recovered_slaves.into_iter().chain(lost_slaves).map(|agent| agent.id).collect();
-    let mut volumes = Vec::new();
-    if away.is_empty() {
-        return Ok(volumes);
-    }
-
-    let app_volumes = marathon.get::<Volumes>("/v2/volumes").await.unwrap_or_else(|error| {
-        print::note(format_args!(
-            "the persistent volumes of lost agents are unknown: {}",
-            model::error_chain(&error)
-        ));
-        Volumes::default()
-    });
-
-    for app in app_volumes.apps {
-        let rows = app.volumes.into_iter().filter(|row| {
-            away.contains(&row.agent_id) && listed.iter().all(|volume| volume.volume != row.persistence_id)
-        });
-        volumes.extend(rows.map(|row| Volume {
-            id: "-".to_owned(),
-            volume: row.persistence_id,
-            state: if row.state == VolumeState::Replaced {
-                VolumeState::Replaced
-            } else {
-                VolumeState::Unreachable
-            },
-            app: Some(app.id.clone()),
-            agent_id: row.agent_id,
-            host: row.host,
-            role: app.role.clone(),
-            size: row.size,
-            ..Volume::default()
-        }));
-    }
-
-    if !volumes.is_empty() {
-        let backups =
-            stack::logic::volumes::records::Records::fetch(master).await?.list.backups.unwrap_or_default();
-        for volume in &mut volumes {
-            let status = backups.statuses.iter().find(|candidate| {
-                candidate.volume.name == volume.volume && candidate.copy == volume.agent_id
-            });
-            volume.last_backup = status.and_then(|status| status.history.succeeded);
-        }
-    }
-    Ok(volumes)
 }
 
 fn table(volumes: Vec<Volume>, is_wide: bool) -> TextTable {
@@ -144,7 +91,7 @@ fn table(volumes: Vec<Volume>, is_wide: bool) -> TextTable {
             let users =
                 volume.users.into_iter().chain(volume.past_users.iter().map(|path| format!("({path})")));
             let users = or_dash(users.reduce(|joined, user| format!("{joined},{user}")));
-            let backup = or_dash(volume.last_backup.map(super::backups::age));
+            let backup = or_dash(volume.last_backup.map(age));
             let used = or_dash(volume.used_bytes.map(print::bytes));
             table.row([
                 volume.id,

@@ -14,12 +14,13 @@ use model::flags::Setting;
 use model::overview::VolumeState;
 use serde_json::json;
 use stack::read::trashed::fetch_trash;
+use stack::volumes::listing::{fetch_all, fetch_reservations, label};
+use stack::volumes::{Kind, Volume};
 use wire::query::encode;
 
 use super::backups::Scope;
 use super::session::confirm;
-use super::{Kind, Volume, change_trash, fetch_all, find, is_live_named, label, volume_argument, volume_of};
-use crate::reservation;
+use super::{change_trash, find, is_live_named, volume_argument, volume_of};
 use crate::reservation::release::release;
 
 model::flags! {
@@ -154,7 +155,7 @@ async fn purge(master: &Master, volume: &Volume) -> anyhow::Result<()> {
 /// Destroys an orphan, and with the last volume of its reservation releases the other resources.
 async fn release_orphan(master: &Master, volume: &Volume) -> anyhow::Result<()> {
     release(master, &volume.id, true).await?;
-    let mut rows = reservation::fetch(master, "agent_id", &volume.agent_id).await?;
+    let mut rows = fetch_reservations(master, "agent_id", &volume.agent_id).await?;
     rows.retain(|row| label(row, RESERVATION_LABEL) == volume.reservation.as_deref());
     if rows.iter().all(|row| row.volume.is_none()) {
         for row in rows {

@@ -13,13 +13,13 @@ use model::volumes::operations::Source;
 use model::volumes::transfers::Step;
 use serde_json::json;
 use stack::logic::volumes::records::Records;
+use stack::volumes::switch::Switch;
+use stack::volumes::users::{group_of, workloads};
+use stack::volumes::{Host, Kind, Volume, follow};
 
 use super::delete::ChangeFlags;
-use super::lookup::Host;
-use super::session::{Session, with_session};
-use super::switch::Switch;
-use super::users::{group_of, workloads};
-use super::{Kind, Volume, follow, volume_argument, volume_of};
+use super::session::{CommandSession, with_session};
+use super::{images, volume_argument, volume_of};
 use crate::agents;
 
 model::flags! {
@@ -78,7 +78,7 @@ fn note_former_volumes(volumes: &[Volume], group: &[Volume]) {
 
 /// Moves a volume with those that are tied to it, and returns their names. If a move of it is under way, this follows it,
 /// or cancels it if `to` is the volume's old agent.
-async fn relocate(session: &Session<'_>, target: &str, to: &Host) -> anyhow::Result<Vec<String>> {
+async fn relocate(session: &CommandSession<'_>, target: &str, to: &Host) -> anyhow::Result<Vec<String>> {
     let listed = session.volumes().await?;
     // A failed move may have left a copy on the destination.
     let is_leftover = |volume: &Volume| {
@@ -129,7 +129,8 @@ async fn relocate(session: &Session<'_>, target: &str, to: &Host) -> anyhow::Res
 
     let sources = group.iter().map(|copy| (copy.reference(), Source::OldCopy)).collect();
     let bytes = group.iter().filter_map(|copy| copy.used_bytes).sum();
-    let switch = Switch::plan(session, &volumes, group, to.clone()).await?;
+    let switch = Switch::plan(session, session.job_source()?, &volumes, group, to.clone()).await?;
+    Box::pin(images::pull_for(&switch)).await?;
     let checked = session.step(&to.id, &first.reference(), Step::CheckRoom { bytes }).await;
     checked.with_context(|| format!("{} can't take the data", visible(&to.name)))?;
     Box::pin(switch.run(sources)).await?;

@@ -1,6 +1,6 @@
 //! `tepui volume restore`: gives a trashed, orphaned or replaced volume to an app, or brings a named one back.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
@@ -13,17 +13,21 @@ use command_line::invocation::{CommandResult, finish, usage};
 use command_line::print::{self, visible};
 use http::Method;
 use model::overview::VolumeState;
-use model::volumes::transfers::{Step, VolumeRef};
+use model::volumes::transfers::Step;
 use serde_json::{Value, json};
 use stack::read::trashed::fetch_trash;
+use stack::volumes::handover::seal_replaced;
+use stack::volumes::listing::fetch_all;
+use stack::volumes::session::transfer;
+use stack::volumes::users::retry;
+use stack::volumes::{Kind, Volume};
 use wire::query::encode;
 
 use super::directories::{self, Attachment, Earlier};
 use super::from_backup::{self, Request};
 use super::lookup::{text_of, to_argument};
-use super::session::{Session, transfer};
-use super::users::retry;
-use super::{Kind, Volume, change_trash, fetch_all, find, is_live_named, volume_argument, volume_of};
+use super::session::CommandSession;
+use super::{change_trash, find, is_live_named, volume_argument, volume_of};
 use crate::app::app_of;
 
 model::flags! {
@@ -44,27 +48,10 @@ model::flags! {
     }
 }
 
-api::responses! {
-    struct ReplacedList { apps: Vec<ReplacedOfApp> }
-    struct ReplacedOfApp { id: String, replaced: BTreeSet<VolumeRef> }
-}
-
 pub(super) const FLAGS: FlagSet = FlagSet::of::<RestoreFlags>();
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Marathon gives a volume up sooner, unless its `--task_reservation_timeout` was raised.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(120);
-
-/// Seals the volumes that an app has left, so that a Marathon that is restored from an older backup can't use them. An
-/// older version of Marathon lists no such volumes.
-pub(super) async fn seal_replaced(master: &Master, marathon: &Marathon, app: &PathId) -> anyhow::Result<()> {
-    let listed: ReplacedList = retry(|| marathon.get("/v2/volumes")).await?;
-    for volume in
-        listed.apps.into_iter().filter(|entry| entry.id == app.as_str()).flat_map(|entry| entry.replaced)
-    {
-        master.send(&json_request("/volumes", &json!({"seal": volume})), "seals").await?;
-    }
-    Ok(())
-}
 
 pub(super) fn describe(command: Command) -> Command {
     let app = "App to restore the volume to, along with the other volumes of the same instance. Without \
@@ -124,7 +111,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let volume = selected[0];
         match &app {
             Some(app) if volume.is_directory() => {
-                let attachment = Attachment { session: &Session::open(flags).await?, app, instance, earlier };
+                let attachment =
+                    Attachment { session: &CommandSession::open(flags).await?, app, instance, earlier };
                 is_changed = Box::pin(attachment.run(&volumes, &selected)).await?;
             }
             _ if volume.kind == Kind::Named => {
@@ -312,7 +300,7 @@ impl Restore<'_> {
             visible(&volume.volume)
         );
 
-        let id = super::handover::new_reservation(self.app)?;
+        let id = stack::volumes::handover::new_reservation(self.app)?;
         self.create(&app.role, &id, &entries).await.map(|()| id.name())
     }
 

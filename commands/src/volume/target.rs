@@ -18,7 +18,7 @@ use serde_json::json;
 use super::backups::scan;
 use super::delete::ChangeFlags;
 use super::lookup::text_of;
-use super::session::{Session, with_session};
+use super::session::{CommandSession, with_session};
 use crate::backup::passphrase::{Passphrase, PassphraseFlag, Purpose};
 
 const MAX_ENV_FILE: u64 = 64 << 10;
@@ -98,7 +98,7 @@ fn list_choices(lines: &[LineSummary]) -> String {
 }
 
 /// Lets the cluster continue the line whose id begins with `prefix`.
-async fn choose_line(session: &Session<'_>, prefix: &str) -> anyhow::Result<()> {
+async fn choose_line(session: &CommandSession<'_>, prefix: &str) -> anyhow::Result<()> {
     if prefix.eq_ignore_ascii_case(NO_LINE) {
         return session.post(json!({"line": NO_LINE})).await.map(drop);
     }
@@ -113,7 +113,7 @@ async fn choose_line(session: &Session<'_>, prefix: &str) -> anyhow::Result<()> 
 }
 
 /// Has the cluster find the backups in a target that was just set, and says what it has found.
-async fn find_backups(session: &Session<'_>, line: Option<&str>) -> anyhow::Result<()> {
+async fn find_backups(session: &CommandSession<'_>, line: Option<&str>) -> anyhow::Result<()> {
     if let Some(line) = line {
         Box::pin(choose_line(session, line)).await.context("the target is set, but no line was chosen")?;
     }

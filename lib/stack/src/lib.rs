@@ -1,4 +1,4 @@
-//! Deploys stacks, for the CLI and the console.
+//! Deploys stacks and restores their [`volumes`], for the CLI and the console.
 //!
 //! [`read`] collects the facts, [`logic`] makes a plan of them, and [`rollout`] carries it out. A label on each object
 //! names its stack, and the master keeps the stack's record and its releases.
@@ -16,6 +16,7 @@ pub mod progress;
 pub mod read;
 pub mod registry;
 pub mod rollout;
+pub mod volumes;
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What a deploy has to say before its result.
+//! What a deploy or a restore has to say before its result.
 //!
 //! Nearly every read can fail with a warning, so the observer is found as with `tracing`, and not passed down: it is
 //! that of the [current future](observe), or else that of the [process](set_default).
@@ -20,6 +20,12 @@ pub enum Progress {
     Waiting {
         reason: String,
     },
+    /// How much of a volume has been copied. Each replaces the one before.
+    Copying {
+        volume: String,
+        amount: String,
+    },
+    CopyEnded,
     /// The last lines that a failed task has written to a file.
     Output {
         workload: String,
@@ -54,7 +60,7 @@ pub(crate) fn report(progress: Progress) {
     }
 }
 
-pub(crate) fn note(text: impl Display) {
+pub fn note(text: impl Display) {
     report(Progress::Note(text.to_string()));
 }
 

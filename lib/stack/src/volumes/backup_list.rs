@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, bail, ensure};
-use command_line::print::{self, visible};
+use client::text::visible;
 use model::volumes::lines::{self, TwoHistories};
 use model::volumes::transfers::{Backup, BackupCompleteness, Step, VolumeRef};
 
-use super::Volume;
-use super::backups::age;
 use super::session::{Session, transfer};
+use super::{Volume, age};
 
 /// How many names of one persistent volume are searched for backups.
 const MAX_NAMES: usize = 20;
@@ -18,11 +17,11 @@ const MAX_CLOCK_SKEW: u64 = 300;
 
 #[derive(Debug, thiserror::Error)]
 #[error("{0} has no backups")]
-pub(super) struct NoBackups(VolumeRef);
+pub struct NoBackups(VolumeRef);
 
 /// The backups of a volume, oldest first.
 #[derive(Default)]
-pub(super) struct BackupList {
+pub struct BackupList {
     pub volume: VolumeRef,
     /// Those that `latest` chooses from.
     pub complete: Vec<Backup>,
@@ -32,7 +31,7 @@ pub(super) struct BackupList {
     former_names: BTreeMap<String, VolumeRef>,
 }
 
-impl Session<'_> {
+impl Session {
     /// Has an agent list a volume's backups.
     pub async fn list(&self, agent: &str, volume: &VolumeRef) -> anyhow::Result<BackupList> {
         let listed = self.complete(&transfer(agent, volume, "list", Step::List)?).await?;
@@ -63,7 +62,12 @@ impl Session<'_> {
 }
 
 fn describe(backup: &Backup) -> String {
-    format!("--backup={:.8} ({}, {} old)", backup.id, print::bytes(backup.bytes), age(backup.time_ms / 1000))
+    format!(
+        "--backup={:.8} ({}, {} old)",
+        backup.id,
+        client::text::bytes(backup.bytes),
+        age(backup.time_ms / 1000)
+    )
 }
 
 /// Whether an agent of an earlier version has dated it in the future, so that its place among the others is unknown.

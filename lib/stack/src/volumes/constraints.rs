@@ -5,17 +5,19 @@ use api::constraints::pinned_host;
 use api::definition::Definition;
 use api::labels::PROJECT_PATHS_LABEL;
 use client::Agent;
-use command_line::print::{self, visible};
+use client::text::visible;
 use model::services::STACK_LABEL;
 
-pub(super) fn note_pin(workload: &str, host: &str) {
-    print::note(visible(&format!(
+use crate::progress;
+
+pub fn note_pin(workload: &str, host: &str) {
+    progress::note(visible(&format!(
         "{workload}: now pinned to {host}; if its file names the old host, change that too"
     )));
 }
 
 /// Requires that an app or a job can run on an agent once it is repinned.
-pub(super) fn check(definition: &Definition, agent: &Agent) -> anyhow::Result<()> {
+pub fn check(definition: &Definition, agent: &Agent) -> anyhow::Result<()> {
     let name = visible(definition.id());
     let stack = visible(definition.label(STACK_LABEL).unwrap_or("STACK"));
     ensure!(

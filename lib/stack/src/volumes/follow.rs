@@ -1,16 +1,17 @@
-//! Submits a move, restore or import to the master, and shows its progress. Ctrl-C cancels it; without this command it
-//! goes on.
+//! Submits a move, restore or import to the master, and shows its progress. An interrupt cancels it; without this
+//! client it goes on.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use command_line::print::{self, visible};
-use command_line::signals::Signals;
+use client::text::visible;
+use futures_util::StreamExt as _;
 use model::volumes::operations::{Failure, Operation, OperationStatus, Phase, Plan};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::session::{Meter, Session};
+use crate::progress;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// After this time an undo is waiting for an agent.
@@ -21,15 +22,15 @@ const INSTALL_TIMEOUT: Duration = Duration::from_secs(90);
 /// The command has got a signal, with this outcome.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(super) struct Interrupted(String);
+pub struct Interrupted(String);
 
 /// Submits the operation, follows it, and runs `then` after the switch. A signal before the end tries to cancel it.
-pub(super) async fn run(
-    session: &Session<'_>,
+pub async fn run(
+    session: &Session,
     plan: &Plan,
     then: impl AsyncFnOnce() -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let mut signals = Signals::new()?;
+    let mut signals = (session.interrupts)()?;
     let work = async {
         // The same request again, as for an operation that is running already, changes nothing.
         session.post(json!({"operation": plan})).await?;
@@ -42,7 +43,7 @@ pub(super) async fn run(
         _ = signals.next() => {}
     }
 
-    print::note(format_args!("cancelling the {}", plan.noun()));
+    progress::note(format_args!("cancelling the {}", plan.noun()));
     let outcome = tokio::select! {
         cancelled = Box::pin(cancel(session, plan)) => match cancelled {
             Ok(()) => format!("the {} was cancelled, and nothing was changed", plan.noun()),
@@ -69,7 +70,7 @@ fn describe_failure(operation: &Operation, failure: &Failure) -> String {
 }
 
 /// Cancels the operation, and waits for the undo. Fails if it is too late for that.
-pub(super) async fn cancel(session: &Session<'_>, plan: &Plan) -> anyhow::Result<()> {
+pub async fn cancel(session: &Session, plan: &Plan) -> anyhow::Result<()> {
     session.post(json!({"cancel": plan.id})).await?;
     let operation = watch(session, plan).await?;
     match &operation.failure {
@@ -82,9 +83,9 @@ pub(super) async fn cancel(session: &Session<'_>, plan: &Plan) -> anyhow::Result
 }
 
 /// Returns the record once the operation has switched, or has failed and left all that it will.
-async fn watch(session: &Session<'_>, plan: &Plan) -> anyhow::Result<Operation> {
+async fn watch(session: &Session, plan: &Plan) -> anyhow::Result<Operation> {
     let volume = &plan.parts[0].volume;
-    let mut meter = Meter::new(volume);
+    let meter = Meter::new(volume);
     let mut announced = 0;
     let mut failed_since = None;
     let mut installing_since = None;
@@ -96,7 +97,7 @@ async fn watch(session: &Session<'_>, plan: &Plan) -> anyhow::Result<Operation> 
             serde_json::from_slice(&body).context("/volumes: unexpected response")?;
 
         for app in operation.stopped.iter().skip(announced) {
-            print::note(visible(&format!("{app}: stopping")));
+            progress::note(visible(&format!("{app}: stopping")));
         }
         announced = operation.stopped.len();
         if !operation.is_running() {

@@ -4,36 +4,51 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, bail, ensure};
 use api::{PathId, ReservationId, Uuid};
-use client::{AppVolumes, Volumes};
-use command_line::print::visible;
+use client::text::visible;
+use client::{AppVolumes, Marathon, Master, Volumes, json_request};
 use model::overview::VolumeState;
 use model::volumes::operations::{Handover, Part};
 use model::volumes::transfers::VolumeRef;
-use stack::logic::volumes::records::Records;
+use serde_json::json;
 
 use super::session::Session;
 use super::users::retry;
+use crate::logic::volumes::records::Records;
 
 api::responses! {
     #[serde(rename_all = "camelCase")]
     struct Features { takes_handovers: bool }
+    struct ReplacedList { apps: Vec<ReplacedOfApp> }
+    struct ReplacedOfApp { id: String, replaced: BTreeSet<VolumeRef> }
 }
 
-pub(super) fn new_reservation(app: &PathId) -> anyhow::Result<ReservationId> {
+/// Seals the volumes that an app has left, so that a Marathon that is restored from an older backup can't use them. An
+/// older version of Marathon lists no such volumes.
+pub async fn seal_replaced(master: &Master, marathon: &Marathon, app: &PathId) -> anyhow::Result<()> {
+    let listed: ReplacedList = retry(|| marathon.get("/v2/volumes")).await?;
+    for volume in
+        listed.apps.into_iter().filter(|entry| entry.id == app.as_str()).flat_map(|entry| entry.replaced)
+    {
+        master.send(&json_request("/volumes", &json!({"seal": volume})), "seals").await?;
+    }
+    Ok(())
+}
+
+pub fn new_reservation(app: &PathId) -> anyhow::Result<ReservationId> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).map_err(|error| anyhow::anyhow!("failed to get random bytes: {error}"))?;
     Ok(ReservationId { app: app.clone(), uuid: Uuid::from_bytes(model::random::uuid_v4(bytes)) })
 }
 
-pub(super) async fn fetch_app(session: &Session<'_>, app: &PathId) -> anyhow::Result<AppVolumes> {
+pub async fn fetch_app(session: &Session, app: &PathId) -> anyhow::Result<AppVolumes> {
     let listed: Volumes = retry(|| session.marathon.get("/v2/volumes")).await?;
     let found = listed.apps.into_iter().find(|entry| entry.id == app.as_str());
     found.with_context(|| format!("there is no app {app} with persistent volumes; create it first"))
 }
 
 /// Gives each persistent volume in `parts` a successor under a new reservation. `instance` is the user's `--instance`.
-pub(super) async fn plan(
-    session: &Session<'_>,
+pub async fn plan(
+    session: &Session,
     app: &PathId,
     instance: Option<&str>,
     parts: &mut [Part],
@@ -87,7 +102,7 @@ pub(super) async fn plan(
 
 /// The instance whose volumes are replaced: the named one, that of the volume itself, or else the only one. `None` if the
 /// app lacks an instance anyway.
-pub(super) fn choose_displaced<'a>(
+pub fn choose_displaced<'a>(
     app: &'a AppVolumes,
     count: u64,
     volume: &str,
@@ -129,8 +144,6 @@ pub(super) fn choose_displaced<'a>(
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]

@@ -2,16 +2,30 @@
 
 use api::definition::Definition;
 use client::{Agent, Chronos};
-use command_line::connection::{ChronosFlag, Connection};
-use command_line::flags::Flags;
-use command_line::invocation::CommandError;
 use model::overview::VolumeState;
 use serde_json::Value;
 
 use super::users::{retry, workloads};
 use super::{Volume, constraints};
 
-pub(super) struct Jobs {
+/// Where the jobs are listed.
+pub struct JobSource {
+    pub chronos: Chronos,
+    /// Whether the cluster is known to have a Chronos. Only then is an unreachable one an error.
+    pub is_expected: bool,
+}
+
+impl JobSource {
+    pub async fn fetch(&self) -> anyhow::Result<Vec<Definition>> {
+        let jobs: Vec<Value> = match Box::pin(self.chronos.get("/jobs")).await {
+            Err(error) if !self.is_expected && (error.is_absent() || error.is_forbidden()) => Vec::new(),
+            listed => listed?,
+        };
+        Ok(jobs.iter().map(Definition::of_job).collect())
+    }
+}
+
+pub struct Jobs {
     chronos: Chronos,
     names: Vec<String>,
 }
@@ -29,7 +43,7 @@ fn is_user(job: &Definition, volume: &Volume, all_volumes: &[Volume]) -> bool {
 }
 
 /// Shows an unused volume as waiting if a job will mount it in its next scheduled run.
-pub(super) fn mark_waiting(volumes: &mut [Volume], jobs: &[Definition]) {
+pub fn mark_waiting(volumes: &mut [Volume], jobs: &[Definition]) {
     let is_scheduled = |job: &&Definition| {
         job.job()
             .is_some_and(|job| job.disabled.get() != Some(&true) && !job.schedule.as_str().starts_with("R0/"))
@@ -46,29 +60,13 @@ pub(super) fn mark_waiting(volumes: &mut [Volume], jobs: &[Definition]) {
     }
 }
 
-pub(super) async fn fetch_jobs(flags: &Flags, chronos: &Chronos) -> anyhow::Result<Vec<Definition>> {
-    // An unreachable Chronos is an error only if the cluster is known to have one.
-    let is_expected = flags.context.is_some()
-        || flags.local_server.is_some()
-        || flags.typed::<ChronosFlag>().chronos.is_given();
-    let jobs: Vec<Value> = match Box::pin(chronos.get("/jobs")).await {
-        Err(error) if !is_expected && (error.is_absent() || error.is_forbidden()) => Vec::new(),
-        listed => listed?,
-    };
-    Ok(jobs.iter().map(Definition::of_job).collect())
-}
-
 impl Jobs {
     /// Finds the jobs that use any of `volumes`. `all_volumes` tells which jobs belong to another copy of one.
-    pub async fn of(flags: &Flags, volumes: &[Volume], all_volumes: &[Volume]) -> anyhow::Result<Jobs> {
-        let chronos = Connection::new(flags).chronos().map_err(|error| match error {
-            CommandError::Usage(usage) => anyhow::anyhow!("{usage}"),
-            CommandError::Failed(error) => error,
-        })?;
+    pub async fn of(source: JobSource, volumes: &[Volume], all_volumes: &[Volume]) -> anyhow::Result<Jobs> {
         let has_named = volumes.iter().any(|volume| volume.record.is_some());
-        let mut jobs = if has_named { fetch_jobs(flags, &chronos).await? } else { Vec::new() };
+        let mut jobs = if has_named { source.fetch().await? } else { Vec::new() };
         jobs.retain(|job| volumes.iter().any(|volume| is_user(job, volume, all_volumes)));
-        Ok(Jobs { chronos, names: jobs.iter().map(|job| job.id().to_owned()).collect() })
+        Ok(Jobs { chronos: source.chronos, names: jobs.iter().map(|job| job.id().to_owned()).collect() })
     }
 
     /// The current definitions of these jobs.

@@ -3,8 +3,8 @@
 use anyhow::{bail, ensure};
 use api::definition::{AppDefinition, Definition};
 use client::room::{AgentRoom, Amounts, Demand, RESOURCES, milli};
+use client::text::visible;
 use client::{Agent, App, RoleQuotas, WithJson};
-use command_line::print::visible;
 use model::overview::amount_text;
 
 use super::Volume;
@@ -23,7 +23,7 @@ fn fixed_ports(app: &WithJson<App>) -> Vec<u16> {
 
 /// Fails unless the agent takes tasks, and has the resources and ports for the instances that follow the volumes.
 /// `moved` are the volumes that come from another agent, and `apps` their users.
-pub(super) fn check(agent: &Agent, moved: &[&Volume], apps: &[WithJson<App>]) -> anyhow::Result<()> {
+pub fn check(agent: &Agent, moved: &[&Volume], apps: &[WithJson<App>]) -> anyhow::Result<()> {
     let Some(first) = moved.first() else { return Ok(()) };
     let host = visible(&agent.hostname);
     ensure!(
@@ -83,7 +83,7 @@ fn demand_of(app: &WithJson<App>, count: usize) -> Demand {
 }
 
 /// Checks that the disk quota has room for a second copy, since replaced persistent volumes keep their reservations.
-pub(super) fn check_quota(quotas: &RoleQuotas, old: &[Volume]) -> anyhow::Result<()> {
+pub fn check_quota(quotas: &RoleQuotas, old: &[Volume]) -> anyhow::Result<()> {
     for role in &quotas.roles {
         let Some(limit) = role.quota.limit.scalar("disk") else { continue };
         let needed: f64 =

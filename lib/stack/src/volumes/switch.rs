@@ -6,24 +6,24 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use api::PathId;
 use api::definition::Definition;
+use client::text::visible;
 use client::{Agent, Optional as _};
-use command_line::print::{self, visible};
 use model::overview::VolumeState;
 use model::volumes::operations::{OldCopy, Part, Plan, Source};
 use model::volumes::transfers::{Step, VolumeRef};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::jobs::Jobs;
-use super::lookup::Host;
+use super::jobs::{JobSource, Jobs};
 use super::session::{RETRY_INTERVAL, Session, random, transfer};
 use super::users::{Users, group_of, workloads};
-use super::{Volume, constraints, follow, handover, images, room};
+use super::{Host, Volume, constraints, follow, handover, room};
+use crate::progress;
 
 /// How long an agent may take to answer, and Marathon to adopt volumes.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) struct Switch<'a> {
-    pub session: &'a Session<'a>,
+pub struct Switch<'a> {
+    pub session: &'a Session,
     pub to: Host,
     /// The copies that are replaced.
     pub old: Vec<Volume>,
@@ -48,7 +48,8 @@ fn silence(copy: &Volume) -> String {
 impl<'a> Switch<'a> {
     /// Checks that the workloads of these copies can run on an agent.
     pub async fn plan(
-        session: &'a Session<'a>,
+        session: &'a Session,
+        jobs: JobSource,
         volumes: &[Volume],
         old: Vec<Volume>,
         to: Host,
@@ -75,22 +76,20 @@ impl<'a> Switch<'a> {
         }
 
         let users = Users::of(&session.marathon, &old).await?;
-        let jobs = Jobs::of(session.flags, &old, volumes).await?;
+        let jobs = Jobs::of(jobs, &old, volumes).await?;
         let switch = Switch { session, to, old, users, jobs, app: None, instance: None };
         Box::pin(switch.check_destination()).await?;
-        Box::pin(switch.pull_images()).await?;
         Ok(switch)
     }
 
-    /// Pulls the images of the apps that must stop to change their agent. An app that is down never holds up its data.
-    async fn pull_images(&self) -> anyhow::Result<()> {
-        for app in self.users.fetch().await? {
+    /// The apps that must stop to change their agent. An app that is down never holds up its data.
+    pub async fn moving_apps(&self) -> anyhow::Result<Vec<PathId>> {
+        let mut apps = self.users.fetch().await?;
+        apps.retain(|app| {
             let mut running = app.tasks.iter().filter(|task| task.is_running());
-            if running.any(|task| self.sources().any(|copy| copy.agent_id == task.slave_id)) {
-                images::pull(self.session, &PathId::new(&app.id), &self.to).await?;
-            }
-        }
-        Ok(())
+            running.any(|task| self.sources().any(|copy| copy.agent_id == task.slave_id))
+        });
+        Ok(apps.iter().map(|app| PathId::new(&app.id)).collect())
     }
 
     /// Checks the disk quota. If copies change their agent, also checks that the source responds and that their users fit.
@@ -120,7 +119,7 @@ impl<'a> Switch<'a> {
         match fit.and(self.jobs.check(&agent).await) {
             // A spare host rarely meets production's constraints, and has none of its host paths.
             Err(why) if self.session.backups.is_rehearsal => {
-                print::note(format_args!(
+                progress::note(format_args!(
                     "warning: outside of a rehearsal, this restore would be refused: {why:#}"
                 ));
                 Ok(())
@@ -194,8 +193,7 @@ impl<'a> Switch<'a> {
             };
 
             // Seal the volumes that were replaced earlier: the master seals only the ones that this operation replaces.
-            Box::pin(super::restore::seal_replaced(&self.session.master(), &self.session.marathon, &app))
-                .await?;
+            Box::pin(handover::seal_replaced(&self.session.master(), &self.session.marathon, &app)).await?;
             handover = Some(
                 Box::pin(handover::plan(self.session, &app, self.instance.as_deref(), &mut parts)).await?,
             );

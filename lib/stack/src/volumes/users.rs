@@ -14,13 +14,13 @@ use super::session::RETRY_INTERVAL;
 
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) struct Users<'a> {
+pub struct Users<'a> {
     marathon: &'a Marathon,
     ids: Vec<PathId>,
 }
 
 /// The apps and jobs that still mount a volume. Tasks of `tepui run` have only the path of their team.
-pub(super) fn workloads(volume: &Volume) -> BTreeSet<&str> {
+pub fn workloads(volume: &Volume) -> BTreeSet<&str> {
     let paths =
         volume.record.iter().flat_map(VolumeRecord::tied_workloads).chain(&volume.app).map(String::as_str);
     paths
@@ -29,7 +29,7 @@ pub(super) fn workloads(volume: &Volume) -> BTreeSet<&str> {
 }
 
 /// The volume, and all others on its agent that workloads tie to it.
-pub(super) fn group_of(volumes: &[Volume], first: &Volume) -> Vec<Volume> {
+pub fn group_of(volumes: &[Volume], first: &Volume) -> Vec<Volume> {
     let is_tied = |a: &Volume, b: &Volume| match (&a.reservation, &b.reservation) {
         (Some(a), Some(b)) => a == b,
         _ => !workloads(a).is_disjoint(&workloads(b)),
@@ -51,9 +51,7 @@ pub(super) fn group_of(volumes: &[Volume], first: &Volume) -> Vec<Volume> {
 }
 
 /// Repeats a request through a failover of a scheduler.
-pub(super) async fn retry<T, F: Future<Output = Result<T, Error>>>(
-    request: impl Fn() -> F,
-) -> anyhow::Result<T> {
+pub async fn retry<T, F: Future<Output = Result<T, Error>>>(request: impl Fn() -> F) -> anyhow::Result<T> {
     let mut outage = Outage::default();
     loop {
         let result = Box::pin(request()).await;
