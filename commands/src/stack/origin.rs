@@ -20,7 +20,10 @@ pub(crate) fn of(source: &Source) -> Origin {
             native.stack.objects.iter().map(|object| &object.id).collect(),
         ),
     };
-    Origin { commit: crate::git::commit_of(Path::new(&origin.directory)), ..origin }
+    let directory = Path::new(&origin.directory);
+    let commit = crate::git::commit_of(directory);
+    let subject = if commit.is_empty() { String::new() } else { crate::git::subject_of(directory) };
+    Origin { commit, subject, ..origin }
 }
 
 pub(crate) fn of_project(project: &compose::Project) -> Origin {
@@ -37,7 +40,7 @@ fn of_path(path: &Path, mut services: Vec<&String>) -> Origin {
         repository: repository(&directory).unwrap_or_default(),
         directory: directory.display().to_string(),
         services: services.into_iter().take(MAX_SERVICES).cloned().collect(),
-        commit: String::new(),
+        ..Origin::default()
     }
 }
 

@@ -4,6 +4,9 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+/// Maximum number of characters of a commit's subject.
+pub const MAX_SUBJECT: usize = 120;
+
 /// What a stack's record says about one of its releases. The content is stored apart from the record.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -23,6 +26,9 @@ pub struct ReleaseSummary {
     /// The git commit of its files.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub commit: String,
+    /// The first line of that commit's message, cut to [`MAX_SUBJECT`] characters.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub subject: String,
 }
 
 impl ReleaseSummary {

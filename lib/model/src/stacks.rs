@@ -110,6 +110,9 @@ pub struct Origin {
     /// The git commit of its files; empty outside of a repository.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub commit: String,
+    /// The first line of that commit's message.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub subject: String,
 }
 
 /// The repository or directory of the recorded project, if that is another one than `local`. Without two repositories to
@@ -157,6 +160,9 @@ pub struct StackSettings {
     /// The release to which the last command has rolled back. If that command did not succeed, the next rollback resumes it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rollback_target: Option<u64>,
+    /// The fingerprints of the lasting warnings that the last command had, which the next one doesn't repeat.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub warnings: BTreeSet<String>,
     /// `None` until a version that separates services has applied the stack.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub separation: Option<Separation>,
@@ -344,7 +350,7 @@ mod tests {
             repository: repository.to_owned(),
             directory: directory.to_owned(),
             services: [service.to_owned()].into(),
-            commit: String::new(),
+            ..Origin::default()
         };
         let recorded = origin("r", "/a", "web");
         assert_eq!(find_other(&recorded, &origin("r", "/b", "db")), None);

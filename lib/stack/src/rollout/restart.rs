@@ -79,7 +79,7 @@ impl RestartRelease {
         if !commit.is_empty() && !commit.ends_with(DIRTY_SUFFIX) {
             commit.push_str(DIRTY_SUFFIX);
         }
-        let origin = Origin { commit, ..current.record.origin };
+        let origin = Origin { commit, subject: newest.subject, ..current.record.origin };
         let settings = StackSettings { rollback_target: None, ..current.record.settings };
         Ok(Some(RestartRelease { plan, begin: StackChange::Begin { origin, settings } }))
     }

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::CowMap;
-use model::releases::{NewRelease, ReleaseSummary};
+use model::releases::{MAX_SUBJECT, NewRelease, ReleaseSummary};
 use model::secrets::copies::without_digest;
 use model::stacks::{MAX_HISTORY, Origin, StackRecord, find_other};
 use serde::{Deserialize, Serialize};
@@ -168,6 +168,7 @@ pub(super) fn add_summary(record: &mut StackRecord, new: NewRelease, time: f64) 
                 digest: new.digest,
                 time,
                 commit: result.commit.clone(),
+                subject: record.origin.subject.chars().take(MAX_SUBJECT).collect(),
                 ..ReleaseSummary::default()
             }
         }

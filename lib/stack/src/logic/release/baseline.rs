@@ -25,6 +25,7 @@ impl Baseline {
             number: record.highest_release.unwrap_or_default().saturating_add(1),
             digest,
             commit: record.origin.commit.clone(),
+            subject: record.origin.subject.clone(),
             ..ReleaseSummary::default()
         });
         Baseline { summary, release }

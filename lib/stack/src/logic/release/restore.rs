@@ -122,7 +122,11 @@ impl Restored {
         let definitions = deployed.chain(stack.objects.iter().map(|object| &object.definition));
         let mut passwords = Passwords::of(&definitions.map(Definition::to_json).collect::<Value>());
         passwords.add_all(&release.passwords);
-        let origin = Origin { commit: summary.commit.clone(), ..current.record.origin.clone() };
+        let origin = Origin {
+            commit: summary.commit.clone(),
+            subject: summary.subject.clone(),
+            ..current.record.origin.clone()
+        };
         Restored { summary: summary.clone(), release, stack, spared, origin, passwords, notes }
     }
 
