@@ -306,7 +306,7 @@ impl Change {
             if let Some(cause) = status::failed_check(&app)
                 && notes.began.elapsed() > CHECK_REPORT_DELAY
             {
-                notes.print_new(NoteKind::Check, &id, format!("a health check fails: {cause}"));
+                notes.print_new(NoteKind::Check, &id, format!("waits for its health check: {cause}"));
             }
 
             // New instances may fit only once the old ones are gone.

@@ -98,7 +98,14 @@ impl View {
                 )
             })
         } else if job.record.errors_since_success > 0 {
-            let remedy = format!("see `tepui job logs {name}`, and repeat it with `tepui job run {name}`");
+            // A run alone wouldn't deploy the services that wait for a stack's migration.
+            let remedy = if job.spec.is_one_shot() {
+                format!(
+                    "see `tepui job logs {name}`; `tepui apply` repeats it, and then deploys the services that wait for it"
+                )
+            } else {
+                format!("see `tepui job logs {name}`, and repeat it with `tepui job run {name}`")
+            };
             Some(problem(ProblemKind::JobFailed, &job.failure_cause(), remedy))
         } else if job.has_missed() && !job.is_off() && !self.settings.is_rehearsal {
             let remedy = format!("see `tepui job history {name}`, and start it with `tepui job run {name}`");

@@ -75,10 +75,8 @@ async fn watch_app(master: &Master, app: &App, trigger: Trigger) -> anyhow::Resu
     }
 
     let path = format!("{TRAFFIC_PATH}?path={}", escape(&app.id));
-    let first = fetch(master, &path).await?;
-    let Some(mut check) = first.and_then(|first| Check::begin(first, trigger)) else {
-        return Ok(Requests::Unremarkable);
-    };
+    let Some(first) = fetch(master, &path).await? else { return Ok(Requests::Unremarkable) };
+    let Some(mut check) = Check::begin(first, trigger) else { return Ok(Requests::TooFew) };
 
     let began = Instant::now();
     loop {

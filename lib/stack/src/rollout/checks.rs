@@ -64,6 +64,16 @@ impl Checks<'_> {
             is_working &= verdict == Verdict::Working;
 
             let id = &app.id;
+            if evidence.requests == Requests::TooFew
+                && self.guarded.contains(id)
+                && self.started.contains_key(id)
+            {
+                let evidence =
+                    if app.health_checks.is_empty() { "its open ports" } else { "its health check" };
+                progress::note(format_args!(
+                    "{id}: too few requests to judge it by; --rollback relies on {evidence}"
+                ));
+            }
             match verdict {
                 Verdict::Failed(why) if matches!(evidence.requests, Requests::Failing { .. }) => {
                     if self.is_caused(app, &evidence.requests) {

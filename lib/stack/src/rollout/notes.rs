@@ -57,7 +57,7 @@ impl Notes {
         if app.progress.rolled_back.is_none() {
             self.print_wait(&app.id, "progress", USUAL_ROLLOUT, Some(status::progress(app)));
         }
-        let check = status::failed_check(app).map(|cause| format!("a health check fails: {cause}"));
+        let check = status::failed_check(app).map(|cause| format!("waits for its health check: {cause}"));
         self.print_wait(&app.id, "check", USUAL_START, check);
         let port = app.progress.awaited_port.as_ref().map(|cause| describe_port_wait(app, cause));
         self.print_wait(&app.id, "port", USUAL_START, port);
@@ -73,8 +73,7 @@ impl Notes {
         let is_watched = watch > Duration::from_secs(1)
             && app.new_instances().all(|task| task.is_healthy() != Some(false));
         if is_watched && !self.printed.contains_key(&(app.id.clone(), "watch")) {
-            let text =
-                format!("watching the new instances for {:.0} s, in case they fail", watch.as_secs_f64());
+            let text = format!("watching the new instances for {:.0} s", watch.as_secs_f64());
             self.print(&app.id, "watch", text);
         }
 
@@ -130,14 +129,10 @@ impl Notes {
 /// Says what a new instance waits for, for how long, and whether another one serves meanwhile.
 fn describe_port_wait(app: &App, cause: &str) -> String {
     let progress = &app.progress;
-    let start = if app.health_checks.is_empty() { "it has started" } else { "its health check has passed" };
     let is_served =
         app.tasks.iter().any(|task| task.is_running() && !progress.awaiting_ports.contains(&task.id));
-    let outage = if is_served { "" } else { ", and the service is down meanwhile" };
-    format!(
-        "waits for its new instance: {cause}. It fails {} s after {start}{outage}",
-        progress.port_timeout_seconds
-    )
+    let outage = if is_served { "" } else { "; the service is down meanwhile" };
+    format!("waits up to {} s for its new instance: {cause}{outage}", progress.port_timeout_seconds)
 }
 
 /// Prints the output of a failed app, and adds its message to `errors`.

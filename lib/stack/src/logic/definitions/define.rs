@@ -88,6 +88,7 @@ pub fn define(facts: &Facts, source: &Source, options: &Options, agents: &[Agent
     removal::label_external_volumes(&mut stack);
 
     let mut findings = Findings::default();
+    findings.lasting.extend(stack.warnings.iter().chain(&stack.notes).cloned());
     findings.warnings.append(&mut stack.warnings);
     findings.notes.append(&mut stack.notes);
 

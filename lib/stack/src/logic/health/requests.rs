@@ -42,6 +42,8 @@ pub enum Trigger {
 pub enum Requests {
     /// No gateway reports the app, or it has recovered, or the master doesn't provide the figures to this user.
     Unremarkable,
+    /// The app has had too few requests for a check.
+    TooFew,
     /// A gateway reports the app, and the errors go on.
     Failing {
         cause: String,

@@ -350,7 +350,7 @@ fn store(stack: &mut Stack, wish: &Wish, service: &str, findings: &mut Findings)
         return;
     }
     let Some(obstacle) = &wish.obstacle else {
-        return findings.warnings.push(app.location.problem(format!(
+        return findings.add_lasting_warning(app.location.problem(format!(
             "{}: port {requested} is free now, but its substitute is still {port}; {recreate} moves it back",
             app.id
         )));
@@ -378,7 +378,8 @@ fn store(stack: &mut Stack, wish: &Wish, service: &str, findings: &mut Findings)
         (_, Some(remedy)) => format!(". To free the port, {remedy}; then run {recreate}"),
         (_, None) => String::new(),
     };
-    findings.warnings.push(app.location.problem(format!("{headline}; its substitute is {port}{advice}")));
+    findings
+        .add_lasting_warning(app.location.problem(format!("{headline}; its substitute is {port}{advice}")));
 }
 
 #[cfg(test)]

@@ -43,7 +43,7 @@ pub fn check(plan: &Plan, snapshot: &Snapshot, findings: &mut Findings) {
     for object in selected() {
         let key = Key::of(object);
         for remark in after.get(&key).into_iter().flatten().flat_map(|task| remarks(task, &project)) {
-            findings.notes.push(object.location.problem(format!("{key}: {remark}")));
+            findings.add_lasting_note(object.location.problem(format!("{key}: {remark}")));
         }
 
         let problem = mistakes

@@ -1,6 +1,6 @@
 //! The errors and warnings about a stack's files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::anyhow;
 use client::Diff;
@@ -16,6 +16,8 @@ pub struct Findings {
     pub warnings: Vec<Problem>,
     /// Warnings that `--strict` doesn't turn into errors.
     pub notes: Vec<Problem>,
+    /// The warnings and notes that hold as long as the files do. They are [not repeated](super::repeats).
+    pub lasting: BTreeSet<Problem>,
     /// The meaning of the `warnings` that are about routes.
     pub route_warnings: BTreeMap<Problem, RouteWarning>,
 }
@@ -31,7 +33,17 @@ impl Findings {
         if let Some(warning) = meaning {
             self.route_warnings.insert(problem.clone(), warning);
         }
+        self.add_lasting_warning(problem);
+    }
+
+    pub fn add_lasting_warning(&mut self, problem: Problem) {
+        self.lasting.insert(problem.clone());
         self.warnings.push(problem);
+    }
+
+    pub fn add_lasting_note(&mut self, problem: Problem) {
+        self.lasting.insert(problem.clone());
+        self.notes.push(problem);
     }
 
     /// The warnings to show, and the error if there are any errors.

@@ -11,6 +11,7 @@ pub mod plan;
 pub mod prepare;
 pub mod probes;
 pub mod removal;
+mod repeats;
 pub mod services;
 pub mod snapshot;
 pub mod source;

@@ -25,6 +25,7 @@ use super::findings::Findings;
 use super::options::Options;
 use super::plan::{self, Plan};
 use super::removal::{Removal, Selection, Stop};
+use super::repeats;
 use super::snapshot::{Key, Snapshot};
 use super::source::Source;
 use crate::logic::definitions::define::{Defined, define};
@@ -104,6 +105,7 @@ pub fn plan(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Fi
             plan.settings.volumes.insert(volume.path.clone());
         }
     }
+    repeats::leave_out(&mut plan, source.project(), &options, &mut findings);
     Ok((plan, findings))
 }
 

@@ -328,7 +328,7 @@ impl Chooser<'_> {
                 let app = &mut stack.objects[object];
                 match remark {
                     Some(remark) => {
-                        findings.notes.push(app.location.problem(format!("{}: {remark}", app.id)));
+                        findings.add_lasting_note(app.location.problem(format!("{}: {remark}", app.id)));
                     }
                     None => assignment.ports.entry(app.id.clone()).or_default().push(port.number),
                 }

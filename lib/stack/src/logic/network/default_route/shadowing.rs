@@ -33,7 +33,7 @@ pub fn check(facts: &Facts, plan: &Plan, findings: &mut Findings) -> Step<()> {
         if let Ingress::Known(ingress) = facts.ingress()?
             && let Some(text) = describe(&loss, ingress, &plan.stack.name, snapshot)
         {
-            findings.notes.push(object.location.problem(format!("{}: {text}", object.id)));
+            findings.add_lasting_note(object.location.problem(format!("{}: {text}", object.id)));
         }
     }
     Ok(())
