@@ -119,7 +119,7 @@ fn tepui_with(entries: impl Iterator<Item = &'static Entry>) -> Command {
         .after_help(format!(
             "Flags can also be set by environment variables (TEPUI_WORK_DIR, MESOS_WORK_DIR) or by files in a \
              directory (--config_dir). A value file:///path is read from that file. Dashes and underscores in flag \
-             names are the same.\n\nLike logs and exec, these are short for `tepui task …`: attach, cp, top, stop, kill.\n\n\
+             names are the same.\n\nLike logs and exec, these are short for `tepui task …`: attach, cp, top (or stats), stop, kill.\n\n\
              To start: `tepui {first_step}`, then `tepui run alpine echo hello`.")
         )
         .subcommand_required(true)

@@ -584,10 +584,12 @@ async fn start(
     if !scope.selected.is_empty() {
         for job in &jobs {
             let name = JobName::new(job_name(job)).map_err(anyhow::Error::msg)?;
+            let service = scope.name_of(name.as_str());
             if Definition::of_job(job).is_scheduled_service() {
-                print::note(format_args!("{name}: to run it now, use `tepui job run {name}`"));
+                let typed = if scope.has_files() { &service } else { name.as_str() };
+                print::note(format_args!("{service}: to run it now, use `tepui job run {typed}`"));
             } else {
-                run_once(&clients.chronos, &name, true).await?;
+                run_once(&clients.chronos, &name, &service, true).await?;
             }
         }
     }

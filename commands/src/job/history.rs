@@ -8,7 +8,7 @@ use command_line::invocation::{CommandResult, run_async};
 use command_line::print::{self, TextTable, visible};
 use stack::rollout::jobs::{outcome, wait_reason};
 
-use super::{job_argument, job_of};
+use super::{Named, job_or_service, service_argument};
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<ChronosClientFlags>();
 
@@ -19,11 +19,12 @@ pub(super) fn describe(command: Command) -> Command {
             "A run that could not start in time is listed as missed, with the reason. `tepui job logs --task=TASK` prints \
              what a run wrote.",
         )
-        .arg(job_argument())
+        .arg(service_argument())
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (chronos, job) = (Connection::new(flags).chronos()?, job_of(matches)?);
+    let chronos = Connection::new(flags).chronos()?;
+    let Named { job, .. } = job_or_service(flags, matches)?;
     let as_json = flags.json()?;
     run_async(async {
         let history = chronos.history(&job).await?;

@@ -12,7 +12,7 @@ use stack::logic::health::tasks::TaskLocation;
 use tokio::sync::watch;
 
 use super::service::OneShotService;
-use super::{job_argument, job_of};
+use super::{Named, job_or_service, service_argument};
 use crate::logs::{self, LogOptions, stored};
 use crate::scheduler::logs::TaskLogs;
 
@@ -37,12 +37,13 @@ pub(super) fn describe(command: Command) -> Command {
             "With --since, --until or --grep, and without --task, this includes all runs \
              whose logs are stored.",
         )
-        .arg(job_argument())
+        .arg(service_argument())
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let logs_flags: LogsFlags = flags.typed();
-    let (chronos, job) = (Connection::new(flags).chronos()?, job_of(matches)?);
+    let chronos = Connection::new(flags).chronos()?;
+    let Named { job, name } = job_or_service(flags, matches)?;
     let (master, mut options) = (Connection::new(flags).optional_masters()?, LogOptions::read(flags)?);
     let follows = options.follows;
     let task_id = logs_flags.task.text().map(str::trim);
@@ -51,7 +52,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let history = match chronos.history(&job).await {
             Ok(history) => history,
             Err(refusal) => {
-                let service = OneShotService::find(flags, &job, refusal).await?;
+                let service = OneShotService::find(flags, &job, &name, refusal).await?;
                 return Box::pin(service.print_logs(master, options, task_id)).await;
             }
         };
@@ -71,9 +72,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let Some((location, is_running)) = last_run else {
             match task_id {
                 Some(task) => {
-                    bail!("{job} had no task '{task}'; `tepui job history {job}` lists the last ones")
+                    bail!("{name} had no task '{task}'; `tepui job history {name}` lists the last ones")
                 }
-                None => bail!("no run of {job} has started yet; `tepui job history {job}` says why"),
+                None => bail!("no run of {name} has started yet; `tepui job history {name}` says why"),
             }
         };
 

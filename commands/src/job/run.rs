@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use anyhow::{anyhow, ensure};
-use api::JobName;
 use clap::{Arg, ArgMatches, Command};
 use client::{JobRun, WithJson, escape};
 use command_line::connection::{self, ChronosFlag, Connection};
@@ -15,7 +14,7 @@ use serde_json::json;
 use stack::rollout::jobs::{last_requested, require_success, wait_for_end};
 
 use super::service::OneShotService;
-use super::{job_argument, job_of};
+use super::{Named, job_or_service, service_argument};
 
 model::flags! {
     pub struct RunFlags {
@@ -38,13 +37,14 @@ pub(super) fn describe(command: Command) -> Command {
     command
         .about("Run a job now, regardless of its schedule")
         .after_help("Its next scheduled run is unaffected. Ctrl-C stops only the waiting.")
-        .arg(job_argument())
+        .arg(service_argument())
         .arg(argv.help("Arguments that replace those of the job"))
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let run_flags: RunFlags = flags.typed();
-    let (chronos, job) = (Connection::new(flags).chronos()?, job_of(matches)?);
+    let chronos = Connection::new(flags).chronos()?;
+    let Named { job, name } = job_or_service(flags, matches)?;
     let arguments = all_values(matches, "argv");
     let arguments: Vec<String> =
         arguments.iter().map(|argument| format!("argument={}", escape(argument))).collect();
@@ -56,13 +56,13 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let previous_due = match chronos.history(&job).await {
             Ok(history) => last_requested(&history.typed),
             Err(refusal) => {
-                let service = OneShotService::find(flags, &job, refusal).await?;
+                let service = OneShotService::find(flags, &job, &name, refusal).await?;
                 ensure!(
                     arguments.is_empty(),
-                    "{job} is a Compose service; `tepui compose -p {} run` replaces its command",
+                    "{name} is a Compose service; `tepui compose -p {} run` replaces its command",
                     service.stack()
                 );
-                return Box::pin(run_service(&service, &job, waits, limit, as_json)).await;
+                return Box::pin(run_service(&service, &name, waits, limit, as_json)).await;
             }
         };
 
@@ -71,28 +71,28 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             let printed = if as_json {
                 print::json(&chronos.history(&job).await?.json)
             } else {
-                print::line(&format!("{job}: will run as soon as it can"))
+                print::line(&format!("{name}: will run as soon as it can"))
             };
             return Ok(printed?);
         }
 
-        let end = wait_for_end(&chronos, &job, &previous_due);
+        let end = wait_for_end(&chronos, &job, &name, &previous_due);
         let run = match limit {
             None => end.await?,
             Some(limit) => tokio::time::timeout(limit, end).await.map_err(|_| {
                 anyhow!(
-                    "the run has not finished after {limit:?} and continues; see `tepui job history {job}`"
+                    "the run has not finished after {limit:?} and continues; see `tepui job history {name}`"
                 )
             })??,
         };
-        report(&job, &run, as_json)
+        report(&name, &run, as_json)
     })
 }
 
 /// `tepui job run` for a one-shot Compose service, which is an app instead of a job. `limit` is the time to wait.
 async fn run_service(
     service: &OneShotService,
-    job: &JobName,
+    name: &str,
     waits: bool,
     limit: Option<Duration>,
     as_json: bool,
@@ -102,24 +102,24 @@ async fn run_service(
         return Ok(print::result(
             as_json,
             &json!({"runs": []}),
-            &format!("{job}: will run as soon as it can"),
+            &format!("{name}: will run as soon as it can"),
         )?);
     }
     let end = async { service.wait_for_end(&service.start(true).await?).await };
     let run = tokio::time::timeout(limit.unwrap_or(Duration::MAX), end).await;
     let run = run.map_err(|_| {
-        anyhow!("{job} has not finished in time; see `tepui compose -p {} ps -a`", service.stack())
+        anyhow!("{name} has not finished in time; see `tepui compose -p {} ps -a`", service.stack())
     })??;
-    report(job, &serde_json::from_value(run)?, as_json)
+    report(name, &serde_json::from_value(run)?, as_json)
 }
 
 /// Prints the outcome of a run, and fails unless it has succeeded.
-fn report(job: &JobName, run: &WithJson<JobRun>, as_json: bool) -> anyhow::Result<()> {
+fn report(name: &str, run: &WithJson<JobRun>, as_json: bool) -> anyhow::Result<()> {
     let has_succeeded = run.outcome == "succeeded";
     if as_json {
         print::json(&run.json)?;
     } else if has_succeeded {
-        print::line(&format!("{job}: succeeded"))?;
+        print::line(&format!("{name}: succeeded"))?;
     }
-    require_success(job, run)
+    require_success(name, name, run)
 }

@@ -16,7 +16,6 @@ use compose::translate::ids;
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::compose::project::local_service;
 use crate::logs::LogOptions;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -45,7 +44,13 @@ impl OneShotService {
     }
 
     /// Finds the service after Chronos has refused a request for the job. Without one, that `refusal` is the error.
-    pub async fn find(flags: &Flags, job: &JobName, refusal: Error) -> anyhow::Result<OneShotService> {
+    /// `name` is what the user has called it.
+    pub async fn find(
+        flags: &Flags,
+        job: &JobName,
+        name: &str,
+        refusal: Error,
+    ) -> anyhow::Result<OneShotService> {
         // The default Marathon may belong to another cluster than a Chronos that was named.
         let is_other_cluster = flags.typed::<ChronosFlag>().chronos.is_given()
             && !flags.typed::<MarathonFlag>().marathon.is_given();
@@ -58,10 +63,10 @@ impl OneShotService {
         };
         apps.retain(|app| has_job_name(app, job));
         match &apps[..] {
-            [] => match local_service(job.as_str()) {
-                Some(service) => bail!("{refusal}. As a job, the service {job} is named {}", service.job),
-                None => Err(refusal.into()),
-            },
+            [] if name == job.as_str() => Err(refusal.into()),
+            [] => bail!(
+                "the service {name} is no job: it keeps running, or isn't deployed; see `tepui compose ps -a`"
+            ),
             [app] => Ok(OneShotService { marathon, id: PathId::new(&app.id) }),
             [first, other, ..] => bail!(
                 "{job} may be {} or {}; use `tepui app logs` or `tepui app restart`",

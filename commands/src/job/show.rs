@@ -9,7 +9,7 @@ use command_line::print::{self, TextTable, plain};
 use stack::rollout::jobs::{outcome, wait_reason};
 
 use super::list::schedule;
-use super::{job_argument, job_of};
+use super::{Named, job_or_service, service_argument};
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<ChronosClientFlags>();
 
@@ -17,11 +17,12 @@ pub(super) fn describe(command: Command) -> Command {
     command
         .about("Show a job with its last and next run")
         .after_help("--json prints its whole definition, which `tepui job create` accepts.")
-        .arg(job_argument())
+        .arg(service_argument())
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (chronos, job) = (Connection::new(flags).chronos()?, job_of(matches)?);
+    let chronos = Connection::new(flags).chronos()?;
+    let Named { job, .. } = job_or_service(flags, matches)?;
     let as_json = flags.json()?;
     run_async(async {
         let definition: WithJson<Job> = chronos.get(&format!("/job/{}", escape(job.as_str()))).await?;

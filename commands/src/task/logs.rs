@@ -15,9 +15,10 @@ use command_line::invocation::CommandResult;
 use tokio::sync::watch;
 
 use super::find::{find_all, is_known};
-use super::{expand_service, task_argument, task_of};
+use super::target::Target;
+use super::{task_argument, task_of};
 use crate::compose::logs::StackLogs;
-use crate::compose::project::Scope;
+use crate::compose::project::{LocalService, Scope};
 use crate::logs::{self, LogOptions, label, report, stored};
 
 model::flags! {
@@ -53,7 +54,14 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 /// Prints the output of the tasks that `target` matches, or of a whole stack if it names one instead of a task.
 pub(crate) async fn print(master: &Master, mut options: LogOptions, target: &str) -> anyhow::Result<()> {
     let all_tasks = master.tasks().await?;
-    let target = &expand_service(master, &all_tasks, target).await?;
+    let target = Target::resolve(master, &all_tasks, target).await?;
+    if let Some(service) = &target.service
+        && !all_tasks.iter().any(|task| target.includes(task))
+    {
+        return Box::pin(print_forgotten(master, &options, target.name, service)).await;
+    }
+
+    let target = target.text(&all_tasks);
     let scope = Scope::of_stack(target.trim_matches('/'));
     let is_stack = !is_known(&all_tasks, target) && !scope.tasks(&all_tasks).is_empty();
 
@@ -119,6 +127,26 @@ pub(crate) async fn print(master: &Master, mut options: LogOptions, target: &str
         copied = copied => copied,
         ended = wait_for_ends(master, &ends) => ended,
     }
+}
+
+/// Prints the stored output of a service of which the master knows no task.
+async fn print_forgotten(
+    master: &Master,
+    options: &LogOptions,
+    name: &str,
+    service: &LocalService,
+) -> anyhow::Result<()> {
+    let query = LogQuery {
+        app: Some(service.app.to_string()),
+        job: Some(service.job.clone()),
+        ..LogQuery::default()
+    };
+    let found = stored::find(master, query, options, &|_| true).await?;
+    if found.tasks.is_empty() {
+        stored::note_gaps(&found);
+        bail!("the service {name} has not run yet, or its logs have expired; see `tepui compose ps -a`");
+    }
+    stored::print_service(master, &found, options, false).await.map(drop)
 }
 
 /// The app, job or stack that `target` may name; `None` if it names tasks in another way. `stack` is `target` as the name

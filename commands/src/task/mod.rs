@@ -10,6 +10,7 @@ pub(crate) mod logs;
 pub(crate) mod names;
 pub(crate) mod stop;
 pub(crate) mod table;
+mod target;
 pub(crate) mod top;
 
 use std::process::ExitCode;
@@ -23,10 +24,10 @@ use command_line::invocation::{CommandResult, Invocation};
 use command_line::print;
 use wire::v1::ContainerId;
 
-use crate::compose::project::local_service;
 use crate::container_io::attach::Outcome;
 use crate::container_io::{ContainerClient, ContainerEnd};
-use find::{find, is_known, pick};
+use find::{find, pick};
+use target::Target;
 
 const COMMANDS: &[Member] = members![list, logs, exec, attach, cp, top, stop, kill];
 
@@ -42,24 +43,11 @@ pub fn task_argument() -> Arg {
     Arg::new("task")
         .required(true)
         .value_name("TASK")
-        .help("Name of the task, or path of its app such as shop/web; or its id, or a prefix of the id")
+        .help("Name of the task or of the project's service, or path of its app such as shop/web; or its id, or a prefix of the id")
 }
 
 pub fn task_of(matches: &ArgMatches) -> &str {
     matches.get_one::<String>("task").map_or("", String::as_str)
-}
-
-/// In a project's directory, the name of a service stands for its app or job, unless a task has that name.
-async fn expand_service(master: &Master, tasks: &[Task], target: &str) -> anyhow::Result<String> {
-    if is_known(tasks, target) {
-        return Ok(target.to_owned());
-    }
-    let Some(service) = local_service(target) else {
-        return Ok(target.to_owned());
-    };
-    service.scope.check_origin(master).await?;
-    let is_job = !is_known(tasks, service.app.as_str()) && is_known(tasks, &service.job);
-    Ok(if is_job { service.job } else { service.app.to_string() })
 }
 
 /// A task that has not terminated.
@@ -80,7 +68,13 @@ pub async fn find_running(master: &Master, target: &str) -> anyhow::Result<Runni
 /// Like [`find_running`], but picks one of several instances of an app, and says which.
 pub async fn pick_running(master: &Master, target: &str) -> anyhow::Result<RunningTask> {
     let tasks = master.tasks().await?;
-    let (task, is_choice) = pick(&tasks, &expand_service(master, &tasks, target).await?)?;
+    let target = Target::resolve(master, &tasks, target).await?;
+    if target.is_idle_service(&tasks) {
+        let name = target.name;
+        bail!("the service {name} is not running; `tepui compose run {name} COMMAND` uses a new container");
+    }
+
+    let (task, is_choice) = pick(&tasks, target.text(&tasks))?;
     let agent = agent_of_active(master, task).await?;
     let running = RunningTask::new(task.clone(), task.container_id().map(str::to_owned), agent)?;
     if is_choice {
@@ -102,7 +96,7 @@ pub(crate) async fn find_launched(master: &Master, target: &str) -> anyhow::Resu
 /// Finds a task that has not terminated, and its agent.
 async fn find_active(master: &Master, target: &str) -> anyhow::Result<(Task, AgentClient)> {
     let tasks = master.tasks().await?;
-    let task = find(&tasks, &expand_service(master, &tasks, target).await?)?;
+    let task = find(&tasks, Target::resolve(master, &tasks, target).await?.text(&tasks))?;
     Ok((task.clone(), agent_of_active(master, task).await?))
 }
 

@@ -12,6 +12,7 @@ pub const SHORT: &[(&str, &str)] = &[
     ("attach", "attach"),
     ("cp", "cp"),
     ("top", "top"),
+    ("stats", "top"),
     ("stop", "stop"),
     ("kill", "kill"),
 ];

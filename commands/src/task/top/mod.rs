@@ -9,19 +9,21 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use background::JoinSet;
-use clap::{ArgMatches, Command};
+use clap::{Arg, ArgMatches, Command};
 use client::{ExecutorUsage, Master, Task, decoration};
 use command_line::connection::{self, with_master};
-use command_line::flags::{FlagSet, Flags};
+use command_line::flags::{FlagSet, Flags, all_values};
 use command_line::invocation::CommandResult;
 use command_line::print;
 use command_line::signals::Signals;
+use screen::Screen;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
-
-use crate::container_io::{StdinPart, read_stdin};
-use screen::Screen;
 use usage::Snapshot;
+
+use super::find::find_all;
+use super::target::Target;
+use crate::container_io::{StdinPart, read_stdin};
 
 model::flags! {
     pub struct TopFlags {
@@ -47,18 +49,43 @@ const MIN_INTERVAL: Duration = Duration::from_millis(500);
 const QUIT: [u8; 4] = [3, 4, b'q', b'Q'];
 
 pub(super) fn describe(command: Command) -> Command {
-    command.about("Show the resource usage of running tasks, busiest first").after_help(
+    let names = Arg::new("name")
+        .num_args(0..)
+        .value_name("NAME")
+        .help("Only these services, apps, jobs, stacks or tasks");
+    command.about("Show the resource usage of running tasks, busiest first").arg(names).after_help(
         "On a terminal this is shown until you press q. Otherwise it is printed once, after one interval. CPU is in \
          percent of one processor. DISK includes logs and writable volumes, and is a dash until it is measured. PIDS \
          counts processes and threads.",
     )
 }
 
-pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let top_flags: TopFlags = flags.typed();
     let interval = top_flags.interval.get()?.max(MIN_INTERVAL);
-    let view = View { interval, as_json: flags.json()?, prints_once: false, is_shown: &|_| true };
-    with_master(flags, async |master| show(&master, &view).await.map(ExitCode::from))
+    let as_json = flags.json()?;
+    let names = all_values(matches, "name");
+
+    with_master(flags, async |master| {
+        let targets = resolve(&master, &names).await?;
+        let is_shown = |task: &Task| targets.is_empty() || targets.iter().any(|target| target.includes(task));
+        let view = View { interval, as_json, prints_once: false, is_shown: &is_shown };
+        Box::pin(show(&master, &view)).await.map(ExitCode::from)
+    })
+}
+
+/// Fails for a name that stands for nothing. A service may have no task yet.
+async fn resolve<'a>(master: &Master, names: &'a [String]) -> anyhow::Result<Vec<Target<'a>>> {
+    let tasks = if names.is_empty() { Vec::new() } else { master.tasks().await? };
+    let mut targets = Vec::new();
+    for name in names {
+        let target = Target::resolve(master, &tasks, name).await?;
+        if target.service.is_none() && !tasks.iter().any(|task| target.includes(task)) {
+            find_all(&tasks, name)?;
+        }
+        targets.push(target);
+    }
+    Ok(targets)
 }
 
 /// Which tasks are shown, and how.

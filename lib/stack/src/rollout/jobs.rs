@@ -16,8 +16,13 @@ use crate::read::failed_output;
 const USUAL_WAIT: Duration = Duration::from_secs(3);
 
 /// Runs a job and waits for its success. A run that is queued already counts instead, and with `joins_active` also one
-/// that has started.
-pub async fn run_once(chronos: &Chronos, job: &JobName, joins_active: bool) -> anyhow::Result<()> {
+/// that has started. Messages call it `name`.
+pub async fn run_once(
+    chronos: &Chronos,
+    job: &JobName,
+    name: &str,
+    joins_active: bool,
+) -> anyhow::Result<()> {
     let mut history = chronos.history(job).await?.typed;
     // Active runs that may be joined are removed from the history, so that they count as the awaited run.
     let count = history.runs.len();
@@ -27,24 +32,25 @@ pub async fn run_once(chronos: &Chronos, job: &JobName, joins_active: bool) -> a
         chronos.send(Method::PUT, &format!("/job/{}", escape(job.as_str())), None).await?;
     }
 
-    let run = wait_for_end(chronos, job, &last_requested(&history)).await?;
+    let run = wait_for_end(chronos, job, name, &last_requested(&history)).await?;
     if run.outcome != "succeeded"
         && let Some(JobTask { id, agent, host }) = run.task.clone()
         && let Some(registration) = decoration(Box::pin(chronos.registration(None)).await)
     {
         // Mesos: a command task's executor has the task's id.
         let task = TaskLocation { executor: id.clone(), task: id, agent, host };
-        failed_output::report_task(&registration, job.as_str(), &task).await;
+        failed_output::report_task(&registration, name, &task).await;
     }
     if run.outcome == "succeeded" {
-        progress::result(format_args!("{job}: succeeded"));
+        progress::result(format_args!("{name}: succeeded"));
     }
-    require_success(job, &run)
+    require_success(name, job.as_str(), &run)
 }
 
-pub fn require_success(job: &JobName, run: &JobRun) -> anyhow::Result<()> {
+/// `job` is a name that `tepui job logs` accepts.
+pub fn require_success(name: &str, job: &str, run: &JobRun) -> anyhow::Result<()> {
     if run.outcome != "succeeded" {
-        bail!("{job}: {}; `tepui job logs {job}` shows what it printed", visible(&outcome(run)));
+        bail!("{name}: {}; `tepui job logs {job}` shows what it printed", visible(&outcome(run)));
     }
     Ok(())
 }
@@ -68,12 +74,13 @@ fn next_requested<'a>(history: &'a History, previous_due: &str) -> Option<&'a Wi
 pub async fn wait_for_end(
     chronos: &Chronos,
     job: &JobName,
+    name: &str,
     previous_due: &str,
 ) -> anyhow::Result<WithJson<JobRun>> {
     let mut last_state = String::new();
     let mut note_change = |state: String| {
         if state != last_state {
-            progress::note(format_args!("{job}: {}", visible(&state)));
+            progress::note(format_args!("{name}: {}", visible(&state)));
             last_state = state;
         }
     };

@@ -42,6 +42,7 @@ use super::read::feed::Feed;
 use crate::logic::health::broken::Shortfall;
 use crate::logic::health::target::Wait;
 use crate::logic::planner::plan::{self, Action, Plan};
+use crate::logic::planner::services::service_names;
 use crate::logic::planner::snapshot::Key;
 use crate::logic::volumes::succession::Predecessor;
 use crate::progress;
@@ -350,7 +351,11 @@ async fn run_jobs(
         }
     }
 
-    let runs = due.iter().map(|(job, is_unchanged)| Box::pin(run_once(chronos, job, *is_unchanged)));
+    let names = service_names(&plan.stack.name, &plan.origin);
+    let runs = due.iter().map(|(job, is_unchanged)| {
+        let name = names.get(job.as_str()).map_or(job.as_str(), String::as_str);
+        Box::pin(run_once(chronos, job, name, *is_unchanged))
+    });
     let mut succeeded = Vec::new();
     let mut failures = BTreeMap::new();
     for ((job, _), result) in due.iter().zip(join_all(runs).await) {

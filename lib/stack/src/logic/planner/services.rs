@@ -9,6 +9,7 @@ use compose::Project;
 use compose::stack::{Kind, Stack};
 use compose::translate::ids;
 use model::networks::IP_ADDRESS;
+use model::stacks::Origin;
 
 use super::plan::{Action, Plan};
 use super::snapshot::{Key, Snapshot};
@@ -176,4 +177,11 @@ fn indexes<'a>(project: &'a Project, stack: &Stack) -> BTreeMap<&'a str, usize> 
 fn other_kind(stack: &Stack, name: &str, index: usize) -> Key {
     let [app, job] = ids(&stack.name, name);
     if stack.objects[index].kind == Kind::App { Key::new(Kind::Job, &job) } else { Key::new(Kind::App, &app) }
+}
+
+/// The name in the Compose file for each app id and job name that a stack's services may have.
+pub fn service_names(stack: &str, origin: &Origin) -> BTreeMap<String, String> {
+    // Native definitions are recorded by their ids.
+    let services = origin.services.iter().filter(|name| !name.contains('/'));
+    services.flat_map(|name| compose::translate::ids(stack, name).map(|id| (id, name.clone()))).collect()
 }
