@@ -62,6 +62,7 @@ pub fn of_master(
 ) -> Pages {
     web_console::pages(ConsoleSettings {
         cluster_service: None,
+        view: None,
         port: config.port,
         is_encrypted: config.tls.is_some(),
         host: ConsoleHost::Cluster,
@@ -85,6 +86,7 @@ pub fn add_to_scheduler(
     let leader = leading_master(&service.master, service.zk_session_timeout);
     let pages = web_console::pages(ConsoleSettings {
         cluster_service: None,
+        view: None,
         port: service.http.port,
         is_encrypted: service.http.tls.is_some(),
         host,
@@ -120,6 +122,7 @@ pub fn with_gateway_console(
     let [marathon, chronos] = [scheduler_in(&flags.marathon)?, scheduler_in(&flags.chronos)?];
     let pages = web_console::pages(ConsoleSettings {
         cluster_service: None,
+        view: None,
         port: config.port,
         is_encrypted: tls.is_some(),
         host: ConsoleHost::Cluster,

@@ -20,7 +20,7 @@ export WORK
 chmod 755 "$WORK"
 trap '[ $? -eq 0 ] || tail -n 10 "$WORK"/host?.log >&2; rm -rf "$WORK"' EXIT
 
-step "docs/console-cluster.png and docs/console-stack.png"
+step "docs/console-*.png"
 bash tools/bench/src/peers/confine.sh integration/applications/screenshots/run.sh docs </dev/null
 # A third of the size, where this program is there.
-! command -v pngquant >/dev/null || pngquant --force --ext .png 64 docs/console-{cluster,stack}.png
+! command -v pngquant >/dev/null || pngquant --force --ext .png 64 docs/console-{cluster,stack,rollback}.png

@@ -16,7 +16,14 @@ pub(crate) async fn guard(
     work: impl Future<Output = anyhow::Result<StackChange>>,
 ) -> anyhow::Result<ExitCode> {
     let mut signals = Signals::new()?;
-    let code = lease.guard(work, signals.next()).await?;
+    let interruption = async {
+        let code = signals.next().await;
+        if lease.has_begun() {
+            print::note("tepui: the changes that were sent continue; run the command again to resume");
+        }
+        code
+    };
+    let code = lease.guard(work, interruption).await?;
     Ok(code.map_or(ExitCode::SUCCESS, ExitCode::from))
 }
 

@@ -3,9 +3,9 @@
 use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{anyhow, bail};
+use anyhow::anyhow;
 use clap::{Arg, ArgMatches, Command};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandError, CommandResult, Invocation, block_on, failed};
@@ -14,7 +14,7 @@ use command_line::print::{self, visible};
 use command_line::process::forbid_core_files;
 use model::stacks::StackChange;
 use stack::read::release::fetch_record;
-use stack::read::{broken, siblings};
+use stack::read::siblings;
 use stack::rollout::record::Lease;
 use stack::rollout::rollback::Rollback;
 use stack::{Clients, with_timeout};
@@ -95,21 +95,12 @@ pub(crate) fn execute(flags: &Flags, matches: &ArgMatches, project: &compose::Op
                     .await?;
             }
 
-            // A release that stays is only checked, so each of its failures counts.
-            if !rollback.stays {
-                let failing = Box::pin(broken::failing(&clients, &rollback.plan)).await?;
-                rollback.excuse(&failing);
-                rollback.plan.broken.deadline =
-                    timeout.and_then(|timeout| Instant::now().checked_add(timeout));
-            }
-
-            let (message, outcome) = with_timeout(timeout, Box::pin(rollback.run(&clients, &lease))).await?;
-            if let Some(error) = outcome.shortfall.describe(&rollback.plan, &message) {
-                // After a failure in the history, the next rollback would resume this one.
-                lease.finish(true, &message).await;
-                bail!("{error}\ntepui: {name}: {}", rollback.further_back);
-            }
-            let _ = print::line(&format!("{name}: {message}\n{name}: {}", rollback.further_back));
+            let message = Box::pin(rollback.complete(&clients, &lease, timeout)).await?;
+            let _ = print::line(&format!(
+                "{name}: {message}
+{name}: {}",
+                rollback.further_back
+            ));
             Ok(StackChange::Finish { is_success: true, message })
         };
         interaction::guard(&lease, Box::pin(work)).await.map_err(failed)

@@ -34,8 +34,6 @@ limited "$BINARY" job create --name=import-rates --schedule='0 * * * *' --retrie
     --command='echo rates.example answered 503 >&2; exit 22'
 limited "$BINARY" job run import-rates || true
 
-for path in '' cart products/tea products/coffee cart checkout; do
-    await "the shop answers" curl -fsS "http://$(address_of host1):8081/$path"
-done
+await "the shop answers" curl -fsS "http://$(address_of host1):8081/"
 node "$HERE/../clients/browser/screenshots.js" "$CLIENTS/browser" "https://$(address_of host1):8000" \
     "$("$BINARY" context token)" "$out"

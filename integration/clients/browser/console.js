@@ -72,6 +72,7 @@ withBrowser(folder, [], async newPage => {
   await page.locator("tr[data-live]", { hasText: "Healthy" }).waitFor();
   await deploymentEnds();
   await until("the app has charts", async () => { await page.reload(); return await page.locator(".chart").count() === 2 });
+  await page.click(".tabbar a:text-is('Log')");
   await page.locator("#merged-log", { hasText: "<script>alert(1)</script>" }).waitFor();
   await checkPage("app");
   await submit(".crumbs a[href='/ui/stack/shop']");

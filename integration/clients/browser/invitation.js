@@ -25,7 +25,7 @@ const accept = async (page, url, name) => {
 /** @param {Page} page @param {string} token */
 const signIn = async (page, token) => {
   await page.goto(gateway);
-  await page.getByLabel("Password or token").fill(token);
+  await page.getByLabel("Token", { exact: true }).fill(token);
   await open(page, "button:text('Sign in')");
 };
 
@@ -47,6 +47,7 @@ const findOldLine = async page => {
   await open(page, "tbody a[href='/ui/app/shop/web']");
   for (const summary of await page.locator("summary").all()) await summary.click();
   await check(page, "app");
+  await page.click(".tabbar a:text-is('Log')");
   await page.getByLabel("Search the log").fill("payment 4711");
   await open(page, "button:text-is('Search')");
   await check(page, "found");
@@ -66,7 +67,7 @@ const submit = async (page, list, button, values) => {
   await check(page, `${list}-result`);
 };
 
-/** Sets a secret, creates an invitation and a token, and copies the command for a rollback. @param {Page} page */
+/** Sets a secret, and creates an invitation and a token. @param {Page} page */
 const useForms = async page => {
   /** @param {string} selector */
   const copy = async selector => {
@@ -79,8 +80,7 @@ const useForms = async page => {
   await submit(page, "tokens", "Create a CI token", { Name: "pipeline", Path: "/shop" });
   const token = await copy(".form");
   await page.reload();
-  await page.goto(`${gateway}/ui/stack/shop`);
-  report("copied", { invitation, token, rollback: await copy("#release-rows") });
+  report("copied", { invitation, token });
 };
 
 withBrowser(folder, ["--no-proxy-server"], async (/** @type {(options: object) => Promise<Page>} */ newPage) => {

@@ -35,19 +35,33 @@ const layoutFaults = async (page, name) => {
 /** @param {import("playwright-core").Page} page @returns {Promise<string[]>} */
 const wordingFaults = async page => {
   if (/\/ui\/(frameworks|roles)/.test(page.url())) return [];
-  const text = await page.evaluate(() => [...document.querySelectorAll(".log, .labels, .tabs")]
+  const text = await page.evaluate(() => [...document.querySelectorAll(".log, .labels, .tabs, pre")]
     .reduce((rest, part) => rest.replace(part.innerText.trim(), ""), document.querySelector("main").innerText));
   const foreign = /`|[{[]"|TASK_[A-Z]|REASON_|\b(Mesos|Marathon|Chronos|Cpus|[Ff]rameworks?|\d+ offered|[Ss]andbox|[Pp]rincipal)\b/;
   return text.split("\n").filter(line => foreign.test(line)).map(line => `wording: ${line}`);
 };
 
-// Reports the text of a page, and what makes it inaccessible. `folder` has axe-core.
+// Reports the text of a page with all of its tabs, and what makes it inaccessible. `folder` has axe-core.
 const reportPage = async (folder, page, name) => {
   await page.evaluate(fs.readFileSync(path.join(folder, "node_modules/axe-core/axe.min.js"), "utf8"));
-  const { violations } = await page.evaluate(() => axe.run(document, { runOnly: ["wcag2a", "wcag2aa"] }));
-  const faults = [...violations.map(one => `${one.id}: ${one.nodes[0].html}`), ...await layoutFaults(page, name), ...await wordingFaults(page)];
+  const texts = [], faults = [];
+  /** @param {string} part */
+  const inspect = async part => {
+    const { violations } = await page.evaluate(() => axe.run(document, { runOnly: ["wcag2a", "wcag2aa"] }));
+    faults.push(...violations.map(one => `${one.id}: ${one.nodes[0].html}`), ...await layoutFaults(page, part), ...await wordingFaults(page));
+    texts.push(await page.innerText("main"));
+  };
+
+  await inspect(name);
+  const [current] = await page.locator(".tabbar [aria-current]").allInnerTexts();
+  for (const tab of await page.locator(".tabbar a:not([aria-current])").allInnerTexts()) {
+    await page.click(`.tabbar a:text-is('${tab}')`);
+    await inspect(`${name}-${tab}`);
+  }
+  if (current) await page.click(`.tabbar a:text-is('${current}')`);
+
   const menu = await page.locator(".nav a").evaluateAll(links => links.map(link => link.getAttribute("href")));
-  report("page", { name, title: await page.title(), text: await page.innerText("main"), menu, faults });
+  report("page", { name, title: await page.title(), text: texts.join("\n"), menu, faults });
 };
 
 // Calls `steps` with a function that opens a page without cookies. `folder` has playwright-core. The last line is the

@@ -44,7 +44,7 @@ const browse = async (page, name) => {
 
 /** The log gets new lines of both instances without a reload. @param {Page} page */
 const followLog = async page => {
-  await page.goto(`${gateway}/ui/app/shop/web`);
+  await page.goto(`${gateway}/ui/app/shop/web#log`);
   const last = page.locator("#merged-log span:not(:empty)").last();
   const before = await last.textContent();
   await until("the log grows", async () => await last.textContent() !== before);
@@ -54,8 +54,9 @@ const followLog = async page => {
 
 /** Follows and searches a task's log, whose chunks end within escape codes. @param {Page} page */
 const followColours = async page => {
-  await page.goto(`${gateway}/ui/app/shop/web`);
+  await page.goto(`${gateway}/ui/app/shop/web#log`);
   await page.locator("#merged-log .fg2", { hasText: "tick" }).first().waitFor();
+  await page.click(".tabbar a:text-is('Overview')");
   await open(page, "[aria-labelledby=instances] tbody th a");
   const log = page.locator(".log").first();
   const before = await log.locator(".fg2").count();

@@ -10,6 +10,11 @@ use integration::{Chronos, Cluster, Marathon, Options, OrFail, Proxy, eventually
 
 /// Follows a browser's script until it is done, and requires that its pages are accessible.
 pub fn follow_to_end(browser: &mut ThirdPartyClient) {
+    follow_with_shell(browser, &|line| panic!("this test has no shell for {line}"));
+}
+
+/// Like [`follow_to_end`], and answers each event `shell` with the output of its line.
+pub fn follow_with_shell(browser: &mut ThirdPartyClient, shell: &dyn Fn(&str) -> String) {
     // Each step has its own timeout, since a busy machine needs long for all of them.
     let mut line = serde_json::Value::Null;
     while line["event"] != "done" {
@@ -17,6 +22,9 @@ pub fn follow_to_end(browser: &mut ThirdPartyClient) {
         let event = line["event"].as_str().unwrap_or_default();
         let is_bad = ["foreign request", "dialog", "page error", "failed"].contains(&event);
         assert!(!is_bad, "{line}\n{}", browser.transcript());
+        if event == "shell" {
+            browser.send_command(shell(line["line"].as_str().or_fail("a line")).into());
+        }
         if event == "page" {
             assert_eq!(
                 line["faults"],

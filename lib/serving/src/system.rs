@@ -58,6 +58,10 @@ impl System {
 
     pub fn add_to(&self, snapshot: &mut Snapshot) {
         self.values().for_each(|(_, key, value)| snapshot.gauge(key, value));
+        // Not among the `values`, since Mesos' `/system/stats.json` lacks it.
+        if let Some(bytes) = self.memory("MemAvailable:") {
+            snapshot.gauge("tepui/memory/available_bytes", bytes as f64);
+        }
     }
 }
 

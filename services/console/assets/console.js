@@ -227,18 +227,30 @@
   });
 
   // The pause begins after the work has ended, so that a slow server never gets the same request twice at a time.
-  const repeat = (pause, work) => setTimeout(() => work().finally(() => repeat(pause, work)), pause);
+  const repeat = (pause, work) => setTimeout(() => work().finally(() => repeat(pause, work)), pause());
+
+  // The style sheet shows the panel of the address' fragment. A log has no height while it is hidden, so it is scrolled now.
+  const markTab = () => {
+    for (const tab of $$(".tabbar a")) {
+      const panel = $(tab.hash), isShown = panel.checkVisibility();
+      if (isShown) tab.setAttribute("aria-current", "true"); else tab.removeAttribute("aria-current");
+      if (isShown && $("[data-follow]")?.checked !== false) for (const log of $$(".log", panel)) log.scrollTop = log.scrollHeight;
+    }
+  };
 
   const start = () => {
+    markTab();
+    addEventListener("load", markTab);
+    addEventListener("hashchange", markTab);
     tick();
     setInterval(tick, 10_000);
     const keys = $("[data-keys-on]");
     $$(".log").forEach(followLog);
-    for (const log of $$("[data-log]")) { repeat(1000, () => readLog(log)) }
+    for (const log of $$("[data-log]")) { repeat(() => 1000, () => readLog(log)) }
     const find = $("[data-find]");
     find?.addEventListener("input", () => mark(find));
     if (find?.value) mark(find);
-    if (document.body.hasAttribute("data-live-page")) repeat(5000, refresh);
+    if (document.body.hasAttribute("data-live-page")) repeat(() => $("[data-busy]") ? 1000 : 5000, refresh);
     keys.checked = keysOn();
     keys.addEventListener("change", () => store.set("keys", keys.checked ? "on" : "off"));
   };

@@ -4,11 +4,13 @@
 //! credentials, so it can't show or do more than the user may. Agents are reached through the leading master.
 //! The console never connects to an address that a framework or task has supplied.
 //!
-//! `servers` sends the requests, `session` identifies the user, `pages` has a module per page, and `parts`
-//! has shared components. Untrusted text reaches a page only through templates, which escape it.
+//! `session` identifies the user, `pages` has a module per page, and `parts` has shared components. `activities`
+//! runs rollbacks and restores with the CLI's code, from the crate `stack`.
+//! Untrusted text reaches a page only through templates, which escape it.
 
 #![forbid(unsafe_code)]
 
+mod activities;
 mod amounts;
 mod forms;
 mod frame;
@@ -24,14 +26,19 @@ mod roles;
 mod screen;
 mod session;
 mod time;
+mod user_servers;
 mod websocket;
 
 use std::sync::Arc;
 
+use authority::ClusterView;
 use axum::extract::DefaultBodyLimit;
 use axum::routing::{get, post};
 use security::BrowserSessions;
 use serving::Pages;
+use tokio::sync::watch;
+
+use crate::activities::Activities;
 
 pub use client::delegated::Server;
 
@@ -65,6 +72,8 @@ pub struct ConsoleSettings {
     pub chronos: Option<Server>,
     /// The cluster service, if this is a part of `tepui server`.
     pub cluster_service: Option<Server>,
+    /// The servers and settings of that cluster.
+    pub view: Option<watch::Receiver<ClusterView>>,
 }
 
 /// State that all pages share.
@@ -72,18 +81,21 @@ pub struct ConsoleSettings {
 struct Console {
     settings: ConsoleSettings,
     sessions: BrowserSessions,
+    activities: Activities,
 }
 
 /// The pages, all below `/ui/`.
 pub fn pages(settings: ConsoleSettings) -> Pages {
     let sessions = BrowserSessions::new(settings.port, "/ui", settings.is_encrypted);
-    let console = Arc::new(Console { settings, sessions });
+    let console = Arc::new(Console { settings, sessions, activities: Activities::default() });
     axum::Router::new()
         .route("/ui", get(pages::home))
         .route("/ui/", get(pages::home))
         .route("/ui/cluster", get(pages::cluster::show))
         .route("/ui/stacks", get(pages::stacks::list))
         .route("/ui/stack/{*name}", get(pages::stacks::show).post(pages::stack_actions::act))
+        .route("/ui/rollback/{*name}", get(pages::rollback::show).post(pages::rollback::submit))
+        .route("/ui/activity/{id}", get(pages::activity::show))
         .route("/ui/apps", get(pages::apps::show))
         .route("/ui/new", get(pages::edit::app).post(pages::edit::send_app))
         .route("/ui/edit/{*id}", get(pages::edit::app).post(pages::edit::send_app))
@@ -97,6 +109,8 @@ pub fn pages(settings: ConsoleSettings) -> Pages {
         .route("/ui/audit", get(pages::audit::show))
         .route("/ui/networks", get(pages::networks::show))
         .route("/ui/volumes", get(pages::volumes::show))
+        .route("/ui/backups", get(pages::backups::show).post(pages::backups::take))
+        .route("/ui/restore", get(pages::restore::show).post(pages::restore::submit))
         .route("/ui/images", get(pages::images::show))
         .route("/ui/secrets", get(pages::secrets::show))
         .route("/ui/teams", get(pages::teams::list))

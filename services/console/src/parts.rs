@@ -3,7 +3,7 @@
 use askama::Template;
 use askama::filters::HtmlSafe;
 
-use crate::amounts::{count, count_share, megabytes_of, number_of, share, width};
+use crate::amounts::{count, count_share, megabytes_of, number, number_of, share, width};
 use crate::time;
 
 /// Shape and colour of a state. The text next to it has the same meaning.
@@ -128,6 +128,13 @@ impl UsageBar {
 
     pub fn cpus(part: f64, whole: f64) -> UsageBar {
         UsageBar::new(part, whole, number_of(part, whole))
+    }
+
+    /// The load average of a host. The bar is highlighted if processes wait for a CPU.
+    pub fn load(load: f64, cpus: f64) -> UsageBar {
+        let noun = if cpus > 1.0 { "CPUs" } else { "CPU" };
+        let bar = UsageBar::new(load.min(cpus), cpus, format!("{} on {} {noun}", number(load), number(cpus)));
+        if load > cpus { UsageBar { class: "hot", ..bar } } else { bar }
     }
 
     /// Memory or disk, in MB.

@@ -29,7 +29,22 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     ("chronos", &["api", "wire", "model", "coordination", "sdk", "scheduling", "serving", "security"]),
     ("sso", &["wire", "model", "coordination", "serving", "security", "client"]),
-    ("web_console", &["client", "api", "wire", "model", "coordination", "sdk", "serving", "security", "sso"]),
+    (
+        "web_console",
+        &[
+            "client",
+            "api",
+            "wire",
+            "model",
+            "coordination",
+            "sdk",
+            "serving",
+            "security",
+            "sso",
+            "authority",
+            "stack",
+        ],
+    ),
     ("discovery", &["wire", "model", "routing", "coordination", "security", "http_client"]),
     ("dns", &["wire", "model", "routing", "coordination", "sdk", "serving", "security", "discovery"]),
     (

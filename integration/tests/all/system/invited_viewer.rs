@@ -119,7 +119,7 @@ fn check_menu_and_commands(browser: &ThirdPartyClient) {
             ["admin", "vera"].map(|name| page_text(browser, &format!("{list}-{name}")).contains(action));
         assert_eq!(is_shown, [true, false], "{action}");
     }
-    assert!(!page_text(browser, "stack").contains("tepui rollback"));
+    assert!(!page_text(browser, "stack").contains("Roll back"));
 }
 
 /// A form that the user of a context submits.
@@ -184,7 +184,6 @@ fn check_results(site: &Site, server: &FreshHost, browser: &ThirdPartyClient) {
     let user = &site.user;
     let event = browser.events.iter().find(|event| event["event"] == "copied").or_fail("copied texts");
     let copied = |name: &str| event[name].as_str().or_fail(name);
-    assert_eq!(copied("rollback"), "tepui rollback -p shop 1");
     assert!(!json!(browser.events).to_string().contains("hunter7") && !server.log().contains("hunter7"));
     server.try_run("grep -rqF --include='*.log' hunter7 /var/lib/tepui").expect(1);
     user.run(&format!(

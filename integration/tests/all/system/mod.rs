@@ -3,6 +3,7 @@
 mod builders;
 mod builds;
 mod chaos;
+mod daily_work;
 mod docker;
 mod encryption;
 mod image_sharing;

@@ -21,6 +21,7 @@ const SHARED: &Descriptions = &[
     ("system/cpus_total", "Processors of the host."),
     ("system/mem_total_bytes", "Memory of the host."),
     ("system/mem_free_bytes", "Memory of the host that is not in use, not even by caches."),
+    ("tepui/memory/available_bytes", "Memory of the host that programs can still get, including caches."),
     ("tepui/disk/free_bytes", "Free space for users other than root on the disk of --work_dir."),
     ("tepui/disk/total_bytes", "Size of the disk of --work_dir."),
     ("tepui/tls/certificate_end_secs", "Expiry time of this process's certificate, in seconds since 1970."),

@@ -49,6 +49,13 @@ impl<'a> Lease<'a> {
         Box::pin(self.master.send(&request, "stacks")).await.map(drop)
     }
 
+    /// Takes the lease if it is free. Unlike [`Lease::acquire`], it never succeeds without it.
+    pub async fn try_acquire(&self) -> Result<(), Error> {
+        self.send(StackChange::Acquire).await?;
+        self.is_held.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
     /// Waits for the lease, or with `seizes` takes it from its holder.
     /// Also returns `Ok`, without holding the lease, if the master keeps no records or refuses access to this one.
     pub async fn acquire(&self, seizes: bool) -> anyhow::Result<()> {
@@ -97,6 +104,11 @@ impl<'a> Lease<'a> {
         self.is_held.load(Ordering::Relaxed)
     }
 
+    /// Whether the command may have sent changes.
+    pub fn has_begun(&self) -> bool {
+        self.has_begun.load(Ordering::Relaxed)
+    }
+
     /// Records a failure, and keeps the lease for the rollback.
     pub async fn record_failure(&self, message: &str) -> Result<(), Error> {
         self.update(StackChange::RecordFailure(shorten(message))).await
@@ -139,7 +151,7 @@ impl<'a> Lease<'a> {
         interruption: impl Future<Output = T>,
     ) -> anyhow::Result<Option<T>> {
         let failure = |message: &str| {
-            if self.has_begun.load(Ordering::Relaxed) {
+            if self.has_begun() {
                 StackChange::Finish { is_success: false, message: shorten(message) }
             } else {
                 StackChange::Release
@@ -151,12 +163,7 @@ impl<'a> Lease<'a> {
                 Ok(change) => (change, Ok(None)),
                 Err(error) => (failure(&format!("{error:#}")), Err(error)),
             },
-            cause = interruption => {
-                if self.has_begun.load(Ordering::Relaxed) {
-                    progress::note("tepui: the changes that were sent continue; run the command again to resume");
-                }
-                (failure(INTERRUPTED), Ok(Some(cause)))
-            }
+            cause = interruption => (failure(INTERRUPTED), Ok(Some(cause))),
             error = self.renew() => return Err(error.into()),
         };
 

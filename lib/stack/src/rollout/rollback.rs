@@ -4,7 +4,7 @@
 //! the stack's settings, so the next rollback resumes one that has not succeeded.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail};
 use client::text::visible;
@@ -23,6 +23,7 @@ use crate::logic::planner::snapshot::Snapshot;
 use crate::logic::planner::source::Source;
 use crate::logic::release::baseline::Baseline;
 use crate::logic::release::{Current, Restored, choice, lost};
+use crate::read::broken;
 use crate::read::planning::Draft;
 use crate::read::release::{fetch_record, require_artifacts};
 use crate::{Clients, RESUME_HINT, progress, with_timeout};
@@ -166,7 +167,7 @@ impl Rollback {
     }
 
     /// Lets the `failing` apps that the rollback doesn't change go on failing.
-    pub fn excuse(&mut self, failing: &BTreeSet<String>) {
+    fn excuse(&mut self, failing: &BTreeSet<String>) {
         self.plan.broken = Broken::new(&self.plan, failing, &Snapshot::default(), true);
     }
 
@@ -195,8 +196,32 @@ impl Rollback {
         )
     }
 
-    /// Performs the rollback, and returns the result for the stack's history.
-    pub async fn run(&self, clients: &Clients, lease: &Lease<'_>) -> anyhow::Result<(String, Outcome)> {
+    /// Performs a rollback that a user has asked for, and returns the result for the stack's history. Fails if a service
+    /// still does.
+    pub async fn complete(
+        &mut self,
+        clients: &Clients,
+        lease: &Lease<'_>,
+        timeout: Option<Duration>,
+    ) -> anyhow::Result<String> {
+        // A release that stays is only checked, so each of its failures counts.
+        if !self.stays {
+            let failing = Box::pin(broken::failing(clients, &self.plan)).await?;
+            self.excuse(&failing);
+            self.plan.broken.deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+        }
+
+        let (message, outcome) = with_timeout(timeout, Box::pin(self.run(clients, lease))).await?;
+        if let Some(error) = outcome.shortfall.describe(&self.plan, &message) {
+            // After a failure in the history, the next rollback would resume this one.
+            lease.finish(true, &message).await;
+            bail!("{error}\ntepui: {}: {}", self.plan.stack.name, self.further_back);
+        }
+        Ok(message)
+    }
+
+    /// Deploys the release, and records it.
+    async fn run(&self, clients: &Clients, lease: &Lease<'_>) -> anyhow::Result<(String, Outcome)> {
         let Rollback { restored, plan, stays, further_back, .. } = self;
         let number = restored.summary.number;
         progress::result(self.describe().trim_end_matches('\n'));

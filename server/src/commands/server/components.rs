@@ -359,6 +359,7 @@ impl<'a> Components<'a> {
                 watch::channel(Some(cluster_address.into())).1,
                 client.clone(),
             )),
+            view: Some(self.handle.view()),
             master: Server::new(master, client),
         })
     }

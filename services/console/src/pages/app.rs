@@ -24,6 +24,7 @@ use super::app_log::{self, MergedLog};
 use super::app_state::{self, ticks};
 use super::app_traffic::{self, Requests};
 use super::app_usage::{self, Usage};
+use super::service_names::ServiceNames;
 use super::{
     agent_link, app_problems, edit_link, is_web_url, link, short_digest, short_id, shortened, stack_link,
     task_link,
@@ -70,6 +71,7 @@ pub struct AppPage {
     /// The problems that hosts report, each with its remedy.
     problems: Vec<Prose>,
     names: InstanceNames,
+    services: ServiceNames,
     /// The passwords to mask; none if the user may see them.
     passwords: Option<Passwords>,
     now: f64,
@@ -118,19 +120,28 @@ pub async fn show(request: PageRequest, Path(path): Path<String>) -> Response {
             };
             let framework = data.overview.framework_id.as_deref().unwrap_or_default();
             let details = data.overview.details.clone().unwrap_or_default();
-            let (frame, log, usage, requests, reported) = tokio::join!(
+            let stack = data.overview.apps.first().map_or("", |row| row.stack.as_str());
+            let (frame, log, usage, requests, reported, services) = tokio::join!(
                 Frame::load(&request, NavItem::Apps, id, as_data),
                 Box::pin(app_log::read(&request, framework, &data.app, &details)),
                 Box::pin(app_usage::read(&request, framework, &data.app)),
                 Box::pin(app_traffic::read(&request, &data.app.id)),
                 Box::pin(app_problems::read(&request)),
+                Box::pin(ServiceNames::read(&request, stack)),
             );
 
             reported.mark(&mut data.overview.apps);
             let problems = reported.describe(&data.app.id, &frame.roles);
             page(
                 StatusCode::OK,
-                &AppPage { log, usage, requests, problems, ..AppPage::new(frame, data, time::now()) },
+                &AppPage {
+                    log,
+                    usage,
+                    requests,
+                    problems,
+                    services,
+                    ..AppPage::new(frame, data, time::now())
+                },
             )
         }
         Err(why) => error_page(&request, NavItem::Apps, "app", &why),
@@ -181,6 +192,7 @@ impl AppPage {
                 .cloned()
                 .unwrap_or_default(),
             names: InstanceNames::new([&data.app.typed]),
+            services: ServiceNames::default(),
             app: data.app.typed,
             row,
             framework: framework_id.unwrap_or_default(),
@@ -197,6 +209,11 @@ impl AppPage {
             passwords,
             now,
         }
+    }
+
+    /// Its name in the Compose file, or else its id.
+    fn name(&self) -> &str {
+        self.services.of(&self.app.id)
     }
 
     /// URL of the edit form, filled in with this version.

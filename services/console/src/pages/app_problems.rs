@@ -1,11 +1,14 @@
 //! The problems of apps that hosts report and Marathon doesn't know, such as failing requests at the ingress.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use client::status::STATUS_PATH;
+use futures_util::future::join_all;
 use model::overview::AppRow;
 use model::problems::{Problem, ProblemKind, ProblemList};
 
+use super::app_state;
 use crate::prose::Prose;
 use crate::roles::Roles;
 use crate::session::PageRequest;
@@ -14,10 +17,12 @@ use crate::session::PageRequest;
 pub const REQUESTS_FAILING: &str = "requests_failing";
 /// The status takes longer only while a server is down.
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of failing apps whose stacks are looked up.
+const MAX_FAILING: usize = 50;
 
 /// The problems that the user may see; none without a cluster of `tepui server`.
 #[derive(Default)]
-pub struct AppProblems(Vec<Problem>);
+pub struct AppProblems(pub Vec<Problem>);
 
 pub async fn read(request: &PageRequest) -> AppProblems {
     let Some(service) = request.cluster() else { return AppProblems::default() };
@@ -27,7 +32,24 @@ pub async fn read(request: &PageRequest) -> AppProblems {
     }
 }
 
+fn fails_requests(problem: &Problem) -> bool {
+    matches!(problem.kind, ProblemKind::RequestsFailing | ProblemKind::AppUnreachable)
+}
+
 impl AppProblems {
+    /// The stacks with an app that looks fine to Marathon, although its requests fail.
+    pub async fn failing_stacks(&self, request: &PageRequest) -> BTreeSet<String> {
+        let failing = self.0.iter().filter(|problem| fails_requests(problem));
+        let ids: BTreeSet<&str> = failing.filter_map(|problem| problem.path.as_deref()).collect();
+        let filters: Vec<_> = ids.into_iter().take(MAX_FAILING).map(|id| [("id", id)]).collect();
+        let requests: Vec<_> = filters.iter().map(|filter| app_state::read(request, filter)).collect();
+
+        let mut apps: Vec<AppRow> =
+            join_all(requests).await.into_iter().flatten().flat_map(|found| found.apps).collect();
+        self.mark(&mut apps);
+        apps.into_iter().filter(|app| app.state == REQUESTS_FAILING).map(|app| app.stack).collect()
+    }
+
     fn reported_for(&self, id: &str) -> impl Iterator<Item = &Problem> {
         self.0.iter().filter(move |problem| problem.path.as_deref() == Some(id) && !problem.hosts.is_empty())
     }
@@ -39,9 +61,6 @@ impl AppProblems {
 
     /// Changes the state of the apps that look fine to Marathon, although their requests fail.
     pub fn mark(&self, apps: &mut [AppRow]) {
-        let fails_requests = |problem: &Problem| {
-            matches!(problem.kind, ProblemKind::RequestsFailing | ProblemKind::AppUnreachable)
-        };
         for app in apps {
             if ["running", "healthy"].contains(&app.state.as_str())
                 && self.reported_for(&app.id).any(fails_requests)

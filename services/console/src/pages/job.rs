@@ -9,12 +9,13 @@ use client::SchedulerInfo;
 use client::delegated::RequestError;
 use client::masking::Passwords;
 use http::{Method, StatusCode};
-use model::overview::{JobHistory, JobRun};
+use model::overview::{JobHistory, JobRun, STACK_LABEL};
 use serde_json::Value;
 use wire::query::{Query, encode};
 
 use super::jobs::starts;
-use super::{job_link, task_link};
+use super::service_names::ServiceNames;
+use super::{job_link, stack_link, task_link};
 use crate::amounts::count;
 use crate::frame::{Frame, NavItem, change_error, error_page, go_to, page};
 use crate::parts::{Look, Status, Time};
@@ -29,6 +30,8 @@ const MAX_RUNS: usize = 100;
 pub struct JobPage {
     frame: Frame,
     name: String,
+    /// Its stack and its name in the Compose file, if it has them.
+    service: Option<(String, String)>,
     edit: String,
     history: JobHistory,
     /// Chronos' framework id.
@@ -69,8 +72,16 @@ pub async fn show(request: PageRequest, Path(name): Path<String>) -> Response {
     match read.await {
         Ok((job, history, framework)) => {
             let data = format!("GET /v1/scheduler/job/history/{}", encode(&name));
-            let frame = Frame::load(&request, NavItem::Jobs, name, data).await;
-            page(StatusCode::OK, &JobPage::new(frame, &job, history, &framework, time::now()))
+            let stack = job["labels"][STACK_LABEL].as_str().unwrap_or_default();
+            let (frame, names) = tokio::join!(
+                Frame::load(&request, NavItem::Jobs, &name, data),
+                Box::pin(ServiceNames::read(&request, stack))
+            );
+            let service = (!stack.is_empty()).then(|| (stack.to_owned(), names.of(&name).to_owned()));
+            page(
+                StatusCode::OK,
+                &JobPage { service, ..JobPage::new(frame, &job, history, &framework, time::now()) },
+            )
         }
         Err(why) => error_page(&request, NavItem::Jobs, "job", &why),
     }
@@ -120,6 +131,7 @@ impl JobPage {
         JobPage {
             may_edit: frame.roles.may_edit(&path),
             frame,
+            service: None,
             edit: job_link(&job.name.text()).replacen("/ui/job/", "/ui/edit-job/", 1),
             name: job.name.text(),
             history,

@@ -3,6 +3,7 @@
 //!
 //! Askama passes arguments by reference, so templates write `*` before those that a function takes by value.
 
+pub mod activity;
 pub mod agent;
 pub mod agent_actions;
 pub mod agents;
@@ -15,6 +16,7 @@ mod app_traffic;
 mod app_usage;
 pub mod apps;
 pub mod audit;
+pub mod backups;
 pub mod cluster;
 pub mod edit;
 pub mod files;
@@ -25,11 +27,14 @@ pub mod jobs;
 mod list;
 mod log_page;
 pub mod networks;
+pub mod restore;
 mod review;
 pub mod revoke;
 pub mod roles;
+pub mod rollback;
 pub mod secret_form;
 pub mod secrets;
+mod service_names;
 mod short_form;
 pub mod sign_in;
 pub mod stack_actions;
@@ -168,6 +173,17 @@ pub fn is_web_url(url: &str) -> bool {
 
 pub fn stack_link(name: &str) -> String {
     format!("/ui/stack/{}", encode(name))
+}
+
+/// URL of the preview of a rollback; without a number, to the release that `tepui rollback` would choose.
+pub fn rollback_link(stack: &str, release: Option<u64>) -> String {
+    let number = release.map(|number| number.to_string()).unwrap_or_default();
+    link(&format!("/ui/rollback/{}", encode(stack)), &[("release", &number)])
+}
+
+/// URL of a volume's backups. `copy` may be empty if the volume has only one.
+pub fn backups_link(volume: &str, copy: &str) -> String {
+    link("/ui/backups", &[("volume", volume), ("copy", copy)])
 }
 
 pub fn job_link(name: &str) -> String {

@@ -24,7 +24,8 @@ pub struct SignInPage {
     /// The scheduler that the credentials are for; empty for the master.
     scheduler: &'static str,
     next: String,
-    name: String,
+    /// None in a cluster of `tepui server`, which has tokens and no passwords.
+    name: Option<String>,
     error: String,
     /// The identity provider, and the link that starts a sign-in there.
     single_sign_on: Option<(String, String)>,
@@ -63,7 +64,7 @@ async fn form(request: &PageRequest, parameters: &Query, status: StatusCode, err
         scheduler: scheduler(request, parameters),
         single_sign_on: provider.map(|provider| (provider, format!("{SIGN_IN_PATH}?next={}", encode(&next)))),
         next,
-        name: parameters.get("name").unwrap_or_default().to_owned(),
+        name: request.cluster().is_none().then(|| parameters.get("name").unwrap_or_default().to_owned()),
         error,
     };
     page(status, &template)
@@ -95,6 +96,9 @@ pub async fn sign_in(UncheckedRequest(request): UncheckedRequest, body: Bytes) -
     }
 
     audit::set_sign_in(Some(name), false);
+    if request.cluster().is_some() && name.is_empty() {
+        return refused("This token is not valid. It may have expired, or have been revoked.").await;
+    }
     let Ok(login) = Credential::new(name, secret).map(|login| login.basic()) else {
         return refused("A name without a colon and a secret are needed, or a valid token.").await;
     };

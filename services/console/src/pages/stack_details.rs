@@ -14,6 +14,7 @@ use model::stacks::{StackList, StackRecord, StackResult};
 use model::text::shell_word;
 
 use super::app_log::{self, MAX_TASKS, MergedLog};
+use super::service_names::ServiceNames;
 use super::{app_state, is_web_url, link};
 use crate::instance_names::InstanceNames;
 use crate::session::PageRequest;
@@ -32,6 +33,7 @@ pub struct Details {
     pub changed_by: Option<String>,
     /// Whether an app can be started again.
     pub has_stopped: bool,
+    pub names: ServiceNames,
 }
 
 pub struct PortRow {
@@ -45,18 +47,18 @@ pub struct UrlRow {
     pub url: String,
 }
 
-/// The URLs at which the ingress serves the apps.
-pub async fn urls(request: &PageRequest, apps: &[WithJson<App>]) -> Result<Vec<UrlRow>, RequestError> {
+/// The URLs at which the ingress serves the apps with these ids.
+pub async fn urls(request: &PageRequest, apps: &[&str]) -> Result<Vec<UrlRow>, RequestError> {
     let marathon = request.marathon()?;
     let mut rows = Vec::new();
     for batch in apps.chunks(MAX_PARALLEL) {
         let paths: Vec<String> =
-            batch.iter().map(|app| link("/overview/addresses", &[("id", &app.id)])).collect();
+            batch.iter().map(|app| link("/overview/addresses", &[("id", app)])).collect();
         let requests: Vec<_> = paths.iter().map(|path| marathon.get::<WithJson<AddressList>>(path)).collect();
         for (app, list) in batch.iter().zip(join_all(requests).await) {
             for address in list?.typed.addresses {
                 if is_web_url(&address.url) && address.routed_to.is_empty() {
-                    rows.push(UrlRow { app: app.id.clone(), url: address.url });
+                    rows.push(UrlRow { app: (*app).to_owned(), url: address.url });
                 }
             }
         }
@@ -102,6 +104,7 @@ impl Details {
         Details {
             ports,
             urls: Vec::new(),
+            names: ServiceNames::new(record),
             releases: record.releases.clone(),
             history: history(record, apps),
             changed_by: record

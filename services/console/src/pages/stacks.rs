@@ -1,6 +1,6 @@
 //! `/ui/stacks` and `/ui/stack/{name}`: the stacks of `tepui apply`. A stack consists of all that has its label.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use askama::Template;
 use axum::extract::Path;
@@ -8,12 +8,16 @@ use axum::response::Response;
 use client::delegated::RequestError;
 use http::StatusCode;
 use model::overview::{ALL_STACKS, Apps, Jobs, Networks, OverlayNetwork, STACK_LABEL, StackCounts};
+use model::stacks::StackRecord;
 use model::text::shell_word;
+use model::volumes::VolumeList;
 
 use super::app_log::MergedLog;
 use super::app_state::{self, ticks};
 use super::stack_details::{self, Details};
-use super::{Pager, ROWS, app_link, app_problems, job_link, jobs, link, stack_link};
+use super::{
+    Pager, ROWS, app_link, app_problems, backups_link, job_link, jobs, link, rollback_link, stack_link,
+};
 use crate::amounts::{count, counted, megabytes, number};
 use crate::frame::{Frame, NavItem, error_page, page};
 use crate::parts::{Look, Status, Ticks, Time};
@@ -26,14 +30,31 @@ const MAX_MEMBERS: &str = "300";
 
 /// The numbers of a stack's members.
 #[derive(Default)]
-struct Summary {
-    apps: StackCounts,
+pub struct Summary {
+    pub apps: StackCounts,
     jobs: StackCounts,
+    /// Whether the ingress fails the requests of an app that Marathon takes for fine.
+    fails_requests: bool,
 }
 
 impl Summary {
-    fn status(&self) -> Status {
+    /// The summary of each stack that the counts of the schedulers have.
+    pub fn by_stack(apps: &Apps, jobs: &Jobs, failing: &BTreeSet<String>) -> BTreeMap<String, Summary> {
+        let mut by_stack = BTreeMap::<String, Summary>::new();
+        for (name, counts) in &apps.stacks {
+            let summary = by_stack.entry(name.clone()).or_default();
+            summary.apps = counts.clone();
+            summary.fails_requests = failing.contains(name);
+        }
+        for (name, counts) in &jobs.stacks {
+            by_stack.entry(name.clone()).or_default().jobs = counts.clone();
+        }
+        by_stack
+    }
+
+    pub fn status(&self) -> Status {
         match self.apps.attention + self.jobs.attention {
+            0 if self.fails_requests => Status::new(Look::Bad, "Requests failing"),
             0 if self.apps.deploying > 0 => Status::new(Look::Run, "Deploying"),
             0 if self.apps.all == 0 => Status::new(Look::Off, "No apps"),
             // All apps are suspended or have finished.
@@ -73,15 +94,8 @@ impl Members {
         Ok((frame, Members { apps, jobs }))
     }
 
-    fn summaries(&self) -> BTreeMap<String, Summary> {
-        let mut by_stack = BTreeMap::<String, Summary>::new();
-        for (name, counts) in &self.apps.stacks {
-            by_stack.entry(name.clone()).or_default().apps = counts.clone();
-        }
-        for (name, counts) in &self.jobs.stacks {
-            by_stack.entry(name.clone()).or_default().jobs = counts.clone();
-        }
-        by_stack
+    fn summaries(&self, failing: &BTreeSet<String>) -> BTreeMap<String, Summary> {
+        Summary::by_stack(&self.apps, &self.jobs, failing)
     }
 }
 
@@ -95,9 +109,11 @@ struct StacksPage {
 
 pub async fn list(request: PageRequest) -> Response {
     // A limit of 0 fetches only the counts.
-    match Members::read(&request, ALL_STACKS, "0").await {
+    let (members, problems) =
+        tokio::join!(Members::read(&request, ALL_STACKS, "0"), Box::pin(app_problems::read(&request)));
+    match members {
         Ok((frame, members)) => {
-            let by_stack = members.summaries();
+            let by_stack = members.summaries(&Box::pin(problems.failing_stacks(&request)).await);
             let total = by_stack.len();
             let offset =
                 request.parameter("offset").and_then(|text| text.parse().ok()).unwrap_or(0).min(total);
@@ -117,41 +133,27 @@ struct StackPage {
     members: Members,
     networks: Vec<OverlayNetwork>,
     details: Details,
+    /// The paths of the named volumes, each with the ids of its workloads.
+    volumes: BTreeMap<String, Vec<String>>,
     log: MergedLog,
+    /// The page of a rollback that this user has begun.
+    activity: Option<String>,
     now: f64,
 }
 
 impl StackPage {
-    /// The command that returns to a release, or without a number to the last good one.
-    fn rollback(&self, release: Option<u64>) -> Prose {
-        let number = release.map(|number| format!(" {number}")).unwrap_or_default();
-        prose::command(&format!("tepui rollback -p {}{number}", shell_word(&self.frame.title)))
-    }
-
     /// A command of the CLI for this stack.
     fn command(&self, verb: &str) -> Prose {
         prose::command(&format!("tepui {verb} -p {}", shell_word(&self.frame.title)))
     }
 
     /// Names the release, since a rollback without a number may undo the last one.
-    fn rollback_to_last_good(&self) -> Prose {
+    fn last_good_link(&self) -> String {
         let has_rejected = self.details.releases.get(1).is_some_and(|release| release.is_rolled_back);
         let runs_newest = self.details.history.first().is_some_and(|result| result.is_success);
         let good = self.details.releases.iter().skip(1).find(|release| release.is_trusted());
-        self.rollback(if has_rejected && runs_newest { good.map(|release| release.number) } else { None })
-    }
-
-    /// The named volumes, each with the apps that mount it.
-    fn volumes(&self) -> BTreeMap<&str, Vec<&str>> {
-        let mut volumes = BTreeMap::<&str, Vec<&str>>::new();
-        for app in &self.members.apps.apps {
-            for name in &app.named_volumes {
-                let users = volumes.entry(name).or_default();
-                users.push(&app.id);
-                users.dedup();
-            }
-        }
-        volumes
+        let number = if has_rejected && runs_newest { good.map(|release| release.number) } else { None };
+        rollback_link(&self.frame.title, number)
     }
 
     /// The number of members that are not listed.
@@ -161,11 +163,26 @@ impl StackPage {
     }
 }
 
+/// The named volumes that a stack owns or that its apps use, each with those apps.
+fn volumes_of(list: &VolumeList, record: &StackRecord, apps: &Apps) -> BTreeMap<String, Vec<String>> {
+    let ids: BTreeSet<&String> = apps.apps.iter().map(|app| &app.id).collect();
+    let mut volumes = BTreeMap::<String, Vec<String>>::new();
+    for volume in &list.volumes {
+        let users = volume.record.workloads.union(&volume.users).filter(|id| ids.contains(id));
+        let users: Vec<String> = users.cloned().collect();
+        if !users.is_empty() || record.settings.volumes.contains(&volume.record.path) {
+            volumes.entry(volume.record.path.clone()).or_default().extend(users);
+        }
+    }
+    volumes
+}
+
 async fn read(request: &PageRequest, name: &str) -> Result<StackPage, RequestError> {
     let master = request.master();
-    let (members, networks, problems) = tokio::join!(
+    let (members, networks, volumes, problems) = tokio::join!(
         Members::read(request, name, MAX_MEMBERS),
         master.get::<Networks>("/networks"),
+        master.get::<VolumeList>("/volumes"),
         Box::pin(app_problems::read(request))
     );
     let (mut frame, mut members) = members?;
@@ -175,7 +192,7 @@ async fn read(request: &PageRequest, name: &str) -> Result<StackPage, RequestErr
     let mut networks = networks.unwrap_or_default().networks;
     networks.retain(|network| network.labels.get(STACK_LABEL).is_some_and(|stack| stack == name));
 
-    let summary = members.summaries().remove(name);
+    let summary = members.summaries(&Box::pin(problems.failing_stacks(request)).await).remove(name);
     // The record outlasts the apps and jobs, and so do their logs.
     let record = Box::pin(stack_details::record(request, name)).await;
     if summary.is_none() && record.is_none() {
@@ -185,14 +202,18 @@ async fn read(request: &PageRequest, name: &str) -> Result<StackPage, RequestErr
 
     let summary = summary.unwrap_or_default();
     let apps = stack_details::apps(request, name).await?;
-    let mut details = Details::new(&apps, &record.unwrap_or_default());
-    match Box::pin(stack_details::urls(request, &apps)).await {
+    let record = record.unwrap_or_default();
+    let volumes = volumes_of(&frame.optional_part("The volumes", volumes), &record, &members.apps);
+    let mut details = Details::new(&apps, &record);
+    let ids: Vec<&str> = apps.iter().map(|app| app.id.as_str()).collect();
+    match Box::pin(stack_details::urls(request, &ids)).await {
         Ok(urls) => details.urls = urls,
         Err(why) => frame.add_missing("The URLs can't be shown", &why),
     }
 
     let log = Box::pin(stack_details::log(request, name, &apps, &members.apps, &members.jobs)).await;
-    Ok(StackPage { frame, summary, members, networks, details, log, now: time::now() })
+    let activity = request.console.activities.link_of_running(&stack_link(name), &request.logins.name);
+    Ok(StackPage { frame, summary, members, networks, details, volumes, log, activity, now: time::now() })
 }
 
 pub async fn show(request: PageRequest, Path(name): Path<String>) -> Response {
@@ -210,19 +231,30 @@ mod tests {
     use crate::frame::tests::frame;
 
     #[test]
+    fn a_stack_whose_requests_fail_is_not_running() {
+        let counts = json!({"all": 1, "instances": 1, "running": 1});
+        let apps = from_value(json!({"stacks": {"shop": counts, "blog": counts}})).unwrap();
+        let summaries = Summary::by_stack(&apps, &Jobs::default(), &BTreeSet::from(["shop".to_owned()]));
+
+        assert_eq!(
+            ["shop", "blog"].map(|name| summaries[name].status().text),
+            ["Requests failing", "Running"]
+        );
+    }
+
+    #[test]
     fn a_stack_shows_its_members_and_their_problems_as_text() {
         let evil = "\"><script>alert(1)</script>";
-        let db =
-            json!({"id": "/shop/db", "state": "crashing", "headline": evil, "named_volumes": [evil, evil]});
+        let db = json!({"id": "/shop/db", "state": "crashing", "headline": evil});
         let stacks = json!({evil: {"all": 1, "attention": 1}});
         let members = Members {
             apps: from_value(json!({"apps": [db], "found": 3, "stacks": stacks})).unwrap(),
             jobs: from_value(json!({"jobs": [{"name": evil}], "found": 1, "stacks": stacks})).unwrap(),
         };
-        let stacks = members.summaries().into_iter().collect();
+        let stacks = members.summaries(&BTreeSet::new()).into_iter().collect();
         let list = StacksPage { frame: frame(), stacks, pager: Pager::default() }.render().unwrap();
         assert!(list.contains("2 need attention") && list.contains("/ui/stack/%22%3E"), "{list}");
-        let summary = members.summaries().remove(evil).unwrap();
+        let summary = members.summaries(&BTreeSet::new()).remove(evil).unwrap();
         let labels = json!({"tepui.publish": "18080", "tepui.requested_port": "8080"});
         let web =
             json!({"id": evil, "container": {"portMappings": [{"containerPort": 80, "labels": labels}]}});
@@ -231,9 +263,22 @@ mod tests {
         let record = json!({"last_result": result, "earlier_results": [earlier]});
         let details = Details::new(&[client::view(&web)], &from_value(record).unwrap());
         let log = MergedLog::default();
-        let page =
-            StackPage { frame: frame(), summary, members, networks: Vec::new(), details, log, now: 0.0 };
-        assert_eq!(page.volumes()[evil], ["/shop/db"]);
+        let list_of_volumes = json!({"volumes": [{"path": evil, "users": ["/shop/db"]}, {"path": "/other"}]});
+        let volumes =
+            volumes_of(&from_value(list_of_volumes).unwrap(), &StackRecord::default(), &members.apps);
+        assert_eq!(volumes, BTreeMap::from([(evil.to_owned(), vec!["/shop/db".to_owned()])]));
+        let networks = Vec::new();
+        let page = StackPage {
+            frame: frame(),
+            summary,
+            members,
+            networks,
+            details,
+            volumes,
+            log,
+            activity: None,
+            now: 0.0,
+        };
         let html = page.render().unwrap();
         for text in [
             "Crash loop",

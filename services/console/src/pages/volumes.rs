@@ -11,7 +11,7 @@ use model::overview::VolumeState;
 use model::volumes::backups::History;
 use model::volumes::{ListedVolume, VolumeList};
 
-use super::agent_link;
+use super::{agent_link, backups_link};
 use crate::frame::{Frame, NavItem, error_page, page};
 use crate::session::PageRequest;
 use crate::{amounts, time};
@@ -41,6 +41,8 @@ pub struct VolumesPage {
     rows: Vec<Row>,
     is_partial: bool,
     has_trash: bool,
+    /// The page of a restore that this user has begun.
+    activity: Option<String>,
 }
 
 pub async fn show(request: PageRequest) -> Response {
@@ -72,10 +74,11 @@ pub async fn show(request: PageRequest) -> Response {
     let is_partial = !is_complete || rows.len() > MAX_ROWS;
     rows.truncate(MAX_ROWS);
     let target = list.backups.and_then(|backups| backups.target).unwrap_or_default();
+    let activity = request.console.activities.link_of_running("/ui/volumes", &request.logins.name);
 
     page(
         StatusCode::OK,
-        &VolumesPage { frame, target, rows, is_partial, has_trash: !list.with_trash.is_empty() },
+        &VolumesPage { frame, target, rows, is_partial, activity, has_trash: !list.with_trash.is_empty() },
     )
 }
 

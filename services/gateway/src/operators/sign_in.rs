@@ -80,11 +80,19 @@ async fn page_with_provider(
         Some(client) => client.provider().await,
         None => None,
     };
-    page(status, parameters, error, provider.as_deref())
+    // The users of `tepui server` have only tokens.
+    let has_passwords = logins.cluster_service.is_none() || logins.has_file();
+    page(status, parameters, error, provider.as_deref(), has_passwords)
 }
 
 /// The sign-in form, with `error` unless that is empty, and a link to the identity `provider` if there is one.
-fn page(status: StatusCode, parameters: &Query, error: &str, provider: Option<&str>) -> Response<Body> {
+fn page(
+    status: StatusCode,
+    parameters: &Query,
+    error: &str,
+    provider: Option<&str>,
+    has_passwords: bool,
+) -> Response<Body> {
     let mut above_form = alert(error);
     // The console calls it `next`.
     let redirect = own_path(parameters.get("redirect").or_else(|| parameters.get("next")));
@@ -95,14 +103,24 @@ fn page(status: StatusCode, parameters: &Query, error: &str, provider: Option<&s
     }));
     let name = escape(parameters.get("uid").unwrap_or_default());
     let redirect = escape(redirect);
+    let secret =
+        r#"<input id="password" name="password" type="password" autocomplete="current-password" required"#;
+    let (fields, no_name) = if has_passwords {
+        let fields = format!(
+            r#"<div class="field"><label for="uid">Name</label><input id="uid" name="uid" value="{name}" autocomplete="username" autofocus></div>
+  <div class="field"><label for="password">Password or token</label>{secret}></div>"#
+        );
+        (fields, "A token needs no name. ")
+    } else {
+        (format!(r#"<div class="field"><label for="password">Token</label>{secret} autofocus></div>"#), "")
+    };
     let content = format!(
         r#"<div class="head"><div><h1>Sign in</h1><p>As a user of this cluster.</p></div></div>
 {above_form}
 <form class="form" method="post" action="/login">
   <input type="hidden" name="redirect" value="{redirect}">
-  <div class="field"><label for="uid">Name</label><input id="uid" name="uid" value="{name}" autocomplete="username" autofocus></div>
-  <div class="field"><label for="password">Password or token</label><input id="password" name="password" type="password" autocomplete="current-password" required></div>
-  <p>A token needs no name. Use an invitation, the token that you saved when you accepted one, or the output of <code>tepui context token</code>.</p>
+  {fields}
+  <p>{no_name}Use an invitation, the token that you saved when you accepted one, or the output of <code>tepui context token</code>.</p>
   <p class="acts"><button class="btn pri">Sign in</button></p>
 </form>"#
     );
@@ -300,7 +318,7 @@ mod tests {
             assert_eq!(own_path(Some(other)), "/", "{other}");
         }
         let given = Query::parse("redirect=%2F%3Fa%3D%22%3E%7Bname%7D&uid=%3Cme%3E");
-        let html = content(page(StatusCode::OK, &given, "<b>", None));
+        let html = content(page(StatusCode::OK, &given, "<b>", None, true));
         assert!(html.contains(r#"name="redirect" value="/?a=&quot;&gt;{name}""#), "{html}");
         assert!(html.contains(r#"value="&lt;me&gt;""#) && html.contains("<p>&lt;b&gt;</p>"), "{html}");
     }

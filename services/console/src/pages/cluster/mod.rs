@@ -1,6 +1,8 @@
 //! `/ui/cluster`: overview of the cluster with the items that need attention and its utilisation.
 
+mod hosts;
 mod problems;
+mod stacks;
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -12,8 +14,9 @@ use http::StatusCode;
 use model::overview::{Amounts, AppRow, Apps, Cluster, FilledAgent, Jobs, Task};
 use model::problems::Problem;
 
+use super::app_problems::AppProblems;
 use super::app_state::{self, ticks};
-use super::{agent_link, app_link, link, task_link, task_name};
+use super::{agent_link, app_link, link, stack_link, task_link, task_name};
 use crate::amounts::{count, count_share, counted, megabytes, megabytes_of, number, number_of, share, width};
 use crate::frame::{Frame, NavItem, error_page, page};
 use crate::parts::{Status, Time, UsageBar};
@@ -79,6 +82,8 @@ pub struct ClusterPage<'a> {
     few_agents: &'a [FilledAgent],
     deploying: Vec<AppRow>,
     failures: Vec<Row>,
+    hosts: Vec<hosts::HostRow>,
+    stacks: stacks::Stacks,
 }
 
 /// The counts of Marathon's apps, and those with a deployment in progress. `None` if the console has no Marathon.
@@ -109,12 +114,18 @@ pub async fn show(request: PageRequest) -> Response {
 
     match cluster {
         Ok(cluster) => {
+            let problems = AppProblems(problems);
+            let (roles, hosts, stacks) = tokio::join!(
+                Roles::load(&request),
+                Box::pin(hosts::read(&request, &cluster)),
+                Box::pin(stacks::read(&request, &problems))
+            );
             let frame = Frame::new(&request, NavItem::Cluster, "");
-            let frame = Frame {
-                as_data: "GET /overview".to_owned(),
-                ..frame.with_roles(Roles::load(&request).await)
-            };
-            page(StatusCode::OK, &ClusterPage::new(frame, &cluster, &problems, apps, jobs))
+            let frame = Frame { as_data: "GET /overview".to_owned(), ..frame.with_roles(roles) };
+            page(
+                StatusCode::OK,
+                &ClusterPage { hosts, stacks, ..ClusterPage::new(frame, &cluster, &problems.0, apps, jobs) },
+            )
         }
         Err(why) => {
             // The console also works without a master. Marathon knows since when there is none.
@@ -185,6 +196,8 @@ impl<'a> ClusterPage<'a> {
             few_agents: if agents.len() > FEW_AGENTS { &[] } else { agents },
             deploying,
             failures: failures(cluster),
+            hosts: Vec::new(),
+            stacks: stacks::Stacks::default(),
             frame,
         }
     }
@@ -255,7 +268,7 @@ fn capacity(
     (total > 0.0).then(|| Capacity {
         name,
         used: format!("{} of {} requested", display(used), display(total)),
-        free: format!("{holds}{} free", display((total - used - held).max(0.0))),
+        free: format!("{holds}{} left for new tasks", display((total - used - held).max(0.0))),
         shares: side_by_side(roles, total),
     })
 }

@@ -25,7 +25,7 @@ fn healthy_cluster_shows_no_warnings() {
         "Everything runs as it should",
         "2 tasks on 1 agent.",
         "1 of 4 requested",
-        "2 held, 1 free",
+        "2 held, 1 left for new tasks",
         ">node-01<",
         "0.5 of 2 GiB",
     ] {

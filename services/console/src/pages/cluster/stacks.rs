@@ -1,0 +1,59 @@
+//! The stacks on the overview page, with their states and URLs.
+
+use futures_util::future::join_all;
+use model::overview::{ALL_STACKS, Apps};
+
+use crate::pages::app_problems::AppProblems;
+use crate::pages::stacks::Summary;
+use crate::pages::{app_state, jobs, stack_details};
+use crate::parts::{Look, Status};
+use crate::session::PageRequest;
+
+/// Maximum number of listed stacks. Those with a problem come first.
+const MAX_STACKS: usize = 8;
+/// Maximum numbers of a stack's apps that are asked for URLs, and of its listed URLs.
+const MAX_APPS: &str = "12";
+const MAX_URLS: usize = 3;
+
+pub(super) struct StackRow {
+    pub name: String,
+    pub status: Status,
+    pub urls: Vec<String>,
+}
+
+#[derive(Default)]
+pub(super) struct Stacks {
+    pub rows: Vec<StackRow>,
+    /// Also counts those without a row.
+    pub total: usize,
+}
+
+/// Empty without Marathon. The page has a note if a scheduler doesn't answer.
+pub(super) async fn read(request: &PageRequest, problems: &AppProblems) -> Stacks {
+    let filter = [("stack", ALL_STACKS), ("limit", "0")];
+    let (apps, jobs, failing) = tokio::join!(
+        app_state::read(request, &filter),
+        jobs::read(request, &filter),
+        Box::pin(problems.failing_stacks(request))
+    );
+    let Ok(apps) = apps else { return Stacks::default() };
+
+    let summaries = Summary::by_stack(&apps, &jobs.unwrap_or_default(), &failing);
+    let mut states: Vec<(String, Status)> =
+        summaries.into_iter().map(|(name, summary)| (name, summary.status())).collect();
+    let total = states.len();
+    states.sort_by_key(|(_, status)| status.look != Look::Bad);
+    states.truncate(MAX_STACKS);
+
+    let requests: Vec<_> = states.into_iter().map(|(name, status)| row(request, name, status)).collect();
+    Stacks { rows: join_all(requests).await, total }
+}
+
+/// The stack's own page says so if its URLs can't be read.
+async fn row(request: &PageRequest, name: String, status: Status) -> StackRow {
+    let apps: Apps =
+        app_state::read(request, &[("stack", &name), ("limit", MAX_APPS)]).await.unwrap_or_default();
+    let ids: Vec<&str> = apps.apps.iter().map(|app| app.id.as_str()).collect();
+    let found = Box::pin(stack_details::urls(request, &ids)).await.unwrap_or_default();
+    StackRow { name, status, urls: found.into_iter().take(MAX_URLS).map(|row| row.url).collect() }
+}
