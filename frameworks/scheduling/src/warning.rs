@@ -21,7 +21,7 @@ pub fn with_warnings(mut response: Response, mut warnings: Vec<String>) -> Respo
     };
     for warning in warnings {
         let text: String = warning.chars().map(plain).collect();
-        let value = HeaderValue::try_from(format!("299 - \"{text}\"")).ok();
+        let value = HeaderValue::from_bytes(format!("299 - \"{text}\"").as_bytes()).ok();
         response.headers_mut().extend(value.map(|value| (WARNING, value)));
     }
     response

@@ -187,7 +187,7 @@ impl HttpRequest {
     /// Adds a header. An invalid value is left out.
     #[must_use]
     pub fn header(mut self, name: HeaderName, value: &str) -> HttpRequest {
-        self.headers.extend(HeaderValue::from_str(value).map(|value| (name, value)));
+        self.headers.extend(HeaderValue::from_bytes(value.as_bytes()).map(|value| (name, value)));
         self
     }
 }

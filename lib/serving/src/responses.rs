@@ -70,7 +70,7 @@ impl From<AccessError> for ErrorResponse {
             AccessError::Forbidden(why) => ErrorResponse::new(StatusCode::FORBIDDEN, &why),
             AccessError::Unauthorized(why) => {
                 let mut response = text(StatusCode::UNAUTHORIZED, why.message);
-                if let Ok(challenges) = HeaderValue::try_from(why.challenges) {
+                if let Ok(challenges) = HeaderValue::from_bytes(why.challenges.as_bytes()) {
                     response.headers_mut().insert(WWW_AUTHENTICATE, challenges);
                 }
                 response.into()

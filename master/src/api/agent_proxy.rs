@@ -100,7 +100,7 @@ pub async fn handle(
     *headers = filter_headers(RESPONSE_HEADERS, &head.headers);
     headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(SANDBOX));
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    headers.extend(HeaderValue::try_from(&*id).map(|id| (FROM_AGENT, id)));
+    headers.extend(HeaderValue::from_bytes(id.as_bytes()).map(|id| (FROM_AGENT, id)));
     Ok(response)
 }
 

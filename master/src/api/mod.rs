@@ -365,7 +365,7 @@ impl Api {
         if self.about.is(&leader.address) && !path.is_empty() {
             return unavailable("This master is the leader but has not yet recovered");
         }
-        let Ok(location) = HeaderValue::try_from(format!("//{}{path}", leader.shown())) else {
+        let Ok(location) = HeaderValue::from_bytes(format!("//{}{path}", leader.shown()).as_bytes()) else {
             return text(StatusCode::INTERNAL_SERVER_ERROR, "The leader's address is not valid in a URL");
         };
         let mut response = empty(StatusCode::TEMPORARY_REDIRECT);

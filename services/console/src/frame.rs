@@ -199,7 +199,7 @@ pub fn headers(content_type: &'static str) -> HeaderMap {
 
 /// Redirects the browser to another page of the console.
 pub fn go_to(path: &str) -> Response {
-    let location = HeaderValue::try_from(path).ok().map(|location| [(LOCATION, location)]);
+    let location = HeaderValue::from_bytes(path.as_bytes()).ok().map(|location| [(LOCATION, location)]);
     (StatusCode::SEE_OTHER, location, ()).into_response()
 }
 

@@ -43,6 +43,8 @@ fn omit_body_for_head<B>(request: &Request<B>) -> fn(Response<Body>) -> Response
 
 fn redirect(status: StatusCode, location: &str) -> Response<Body> {
     let mut response = serving::responses::empty(status);
-    response.headers_mut().extend(HeaderValue::try_from(location).map(|location| (LOCATION, location)));
+    response
+        .headers_mut()
+        .extend(HeaderValue::from_bytes(location.as_bytes()).map(|location| (LOCATION, location)));
     response
 }

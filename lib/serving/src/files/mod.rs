@@ -158,7 +158,7 @@ impl Download {
         // A task's file must neither run on this server's origin nor be embedded by a page of another one.
         headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox; default-src 'none'"));
         headers.insert("cross-origin-resource-policy", HeaderValue::from_static("same-origin"));
-        if let Ok(disposition) = HeaderValue::try_from(self.disposition) {
+        if let Ok(disposition) = HeaderValue::from_bytes(self.disposition.as_bytes()) {
             headers.insert(CONTENT_DISPOSITION, disposition);
         }
         response

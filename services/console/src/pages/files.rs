@@ -296,7 +296,7 @@ pub async fn download(request: PageRequest, Path((framework, task_id)): Path<(St
     let plain = |c: char| if c.is_ascii_alphanumeric() || "._- ".contains(c) { c } else { '_' };
     let disposition = format!("attachment; filename=\"{}\"", name.chars().map(plain).collect::<String>());
     let mut response = (headers("application/octet-stream"), Body::from_stream(parts)).into_response();
-    if let Ok(disposition) = HeaderValue::try_from(disposition) {
+    if let Ok(disposition) = HeaderValue::from_bytes(disposition.as_bytes()) {
         response.headers_mut().insert(CONTENT_DISPOSITION, disposition);
     }
     response

@@ -22,7 +22,7 @@ impl CorsHeaders {
         allowed: Option<String>,
         request: &Request<B>,
     ) -> Option<Response<Body>> {
-        let allowed = allowed.and_then(|origin| HeaderValue::try_from(origin).ok());
+        let allowed = allowed.and_then(|origin| HeaderValue::from_bytes(origin.as_bytes()).ok());
         if cors.preflight.is_empty() || !is_preflight(request) {
             self.0.push((cors.clone(), allowed));
             return None;

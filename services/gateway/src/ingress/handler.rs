@@ -388,7 +388,7 @@ pub(super) fn edit_request(headers: &mut HeaderMap, edits: &[HeaderEdit]) {
 pub(super) fn edit_headers(headers: &mut HeaderMap, edits: &[HeaderEdit]) {
     for edit in edits {
         let Ok(name) = HeaderName::try_from(&edit.name) else { continue };
-        match HeaderValue::try_from(&edit.value) {
+        match HeaderValue::from_bytes(edit.value.as_bytes()) {
             Ok(value) if !value.is_empty() => headers.insert(name, value),
             _ => headers.remove(name),
         };
@@ -476,6 +476,15 @@ mod tests {
         assert_eq!(host("/x", &[]), None);
         assert_eq!(host("http://shop.example:80/x", &["shop.example"]).as_deref(), Some("shop.example"));
         assert_eq!(super::host(&Request::builder().version(Version::HTTP_10).body(()).unwrap()), Some(""));
+    }
+
+    #[test]
+    fn headers_and_redirects_may_have_text_outside_of_ascii() {
+        let mut headers = HeaderMap::new();
+        edit_headers(&mut headers, &[HeaderEdit { name: "x-city".into(), value: "Zürich".into() }]);
+
+        assert_eq!(headers["x-city"], "Zürich");
+        assert_eq!(redirect(&Method::GET, "/zürich").headers()[LOCATION], "/zürich");
     }
 
     #[test]

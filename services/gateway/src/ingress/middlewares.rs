@@ -109,7 +109,7 @@ fn admit<B>(request: &mut Request<B>, login: &BasicAuth, user: &str) {
     }
     let Some(name) = &login.user_header else { return };
     edit_request(request.headers_mut(), &[HeaderEdit { name: name.clone(), value: String::new() }]);
-    if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(user)) {
+    if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::from_bytes(user.as_bytes())) {
         request.extensions_mut().get_or_insert_default::<RouteHeaders>().0.insert(name, value);
     }
 }
@@ -121,7 +121,7 @@ pub(super) fn forward_prefix<B>(request: &mut Request<B>, prefix: &str, client: 
     if client.proxy.is_some() {
         prefixes.extend(request.headers().get_all(NAME).iter().cloned());
     }
-    prefixes.extend(HeaderValue::from_str(prefix));
+    prefixes.extend(HeaderValue::from_bytes(prefix.as_bytes()));
 
     let headers = request.extensions_mut().get_or_insert_default::<RouteHeaders>();
     for prefix in prefixes {
@@ -153,7 +153,7 @@ fn unauthorized(login: &BasicAuth) -> Response<Body> {
     let mut response = text(StatusCode::UNAUTHORIZED, "Please log in");
     let realm = login.realm.replace('\\', "\\\\").replace('"', "\\\"");
     let charset = if login.asks_for_utf8 { ", charset=\"UTF-8\"" } else { "" };
-    let challenge = HeaderValue::try_from(format!("Basic realm=\"{realm}\"{charset}"));
+    let challenge = HeaderValue::from_bytes(format!("Basic realm=\"{realm}\"{charset}").as_bytes());
     response.headers_mut().extend(challenge.map(|challenge| (WWW_AUTHENTICATE, challenge)));
     response
 }

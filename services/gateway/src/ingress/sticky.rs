@@ -38,7 +38,8 @@ mod tests {
         let mut request = HeaderMap::new();
         let cookies = response.get_all(SET_COOKIE).iter().map(|cookie| cookie.to_str().unwrap());
         let cookies: Vec<&str> = cookies.map(|cookie| cookie.split(';').next().unwrap()).collect();
-        request.append(COOKIE, format!("city=Zürich; {}", cookies.join("; ")).parse().unwrap());
+        request
+            .append(COOKIE, format!("city=Zürich; {}", cookies.join("; ")).into_bytes().try_into().unwrap());
         assert_eq!(instances("web", &request), ["0123"]);
         assert_eq!(instances("api", &request), ["4567"]);
         assert!(instances("other", &request).is_empty());

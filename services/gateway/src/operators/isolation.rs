@@ -137,7 +137,7 @@ impl Ticket {
         let service_path =
             location.filter(|path| path.strip_prefix(outside).is_some_and(|rest| rest.starts_with('/')));
         if let Some(Ok(location)) =
-            service_path.map(|path| HeaderValue::try_from(format!("{}{path}", self.prefix)))
+            service_path.map(|path| HeaderValue::from_bytes(format!("{}{path}", self.prefix).as_bytes()))
         {
             response.insert(LOCATION, location);
         }

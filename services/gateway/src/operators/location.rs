@@ -17,7 +17,7 @@ pub(super) struct Prefix<'a> {
 /// Rewrites `Location`, so that browsers stay behind the gateway.
 pub(super) fn rewrite(headers: &mut HeaderMap, prefix: &Prefix<'_>) {
     let new = headers.get(LOCATION).and_then(|old| adapted(old.to_str().ok()?, prefix));
-    if let Some(Ok(new)) = new.map(HeaderValue::try_from) {
+    if let Some(Ok(new)) = new.map(|new| HeaderValue::from_bytes(new.as_bytes())) {
         headers.insert(LOCATION, new);
     }
 }

@@ -175,7 +175,7 @@ fn address_value(address: IpAddr) -> HeaderValue {
         IpAddr::V4(address) => dotted(address),
         IpAddr::V6(address) => address.to_string(),
     };
-    HeaderValue::try_from(text).unwrap_or_else(|_| HeaderValue::from_static("unknown"))
+    HeaderValue::from_bytes(text.as_bytes()).unwrap_or_else(|_| HeaderValue::from_static("unknown"))
 }
 
 /// The same as `to_string`, which would be 3 % of a request's instructions.
