@@ -69,11 +69,11 @@ impl AgentClient {
         if answer.as_ref().is_ok_and(|reply| !is_from_master(reply)) {
             return Ok(answer?);
         }
-        if let Ok(route) = self.direct_route(None)
-            && let Ok(reply) = route.http.forward(&route.to, request).await
-            && reply.status != StatusCode::UNAUTHORIZED
-        {
-            return Ok(reply);
+        if !self.http.is_delegated() {
+            match self.http.forward(&self.address, request).await {
+                Ok(reply) if reply.status != StatusCode::UNAUTHORIZED => return Ok(reply),
+                _ => {}
+            }
         }
         // The master's response explains more than the agent's.
         Err(answer.map_or_else(Into::into, |reply| Error::refused(&reply, refusal(&reply))))

@@ -3,7 +3,7 @@
 use askama::Template;
 use askama::filters::HtmlSafe;
 
-use crate::amounts::{count, count_share, megabytes_of, number, number_of, share, width};
+use crate::amounts::{count, count_share, megabytes, megabytes_of, number, number_of, share, width};
 use crate::time;
 
 /// Shape and colour of a state. The text next to it has the same meaning.
@@ -140,6 +140,14 @@ impl UsageBar {
     /// Memory or disk, in MB.
     pub fn megabytes(part: f64, whole: f64) -> UsageBar {
         UsageBar::new(part, whole, megabytes_of(part, whole))
+    }
+
+    /// A disk by its free space, in MB. The rest includes the file system's reserve, so `df` shows less as used.
+    pub fn disk(free: f64, total: f64) -> UsageBar {
+        UsageBar {
+            text: format!("{} free", megabytes(free)),
+            ..UsageBar::limited_megabytes(total - free, total)
+        }
     }
 
     /// Memory or disk with a limit. The bar is highlighted if it is almost full.

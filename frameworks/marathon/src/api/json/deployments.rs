@@ -63,10 +63,11 @@ impl View {
                 let app = self.apps.get(&action.app);
                 let results = app.map(|app| self.readiness_results(&action.app, app)).unwrap_or_default();
                 let id = Some(action.app.to_string());
+                let (app, pod) = if action.is_pod { (None, id) } else { (id, None) };
                 responses::Action {
                     action: action.name().to_owned(),
-                    app: id.clone().filter(|_| !action.is_pod),
-                    pod: id.filter(|_| action.is_pod),
+                    app,
+                    pod,
                     readiness_check_results: results,
                 }
             });

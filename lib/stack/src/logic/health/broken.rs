@@ -295,7 +295,11 @@ mod tests {
         let is_failing = |fields: Value, silent: &[String]| {
             let mut app = json!({"id": "/db", "instances": 1, "tasks": running});
             app.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
-            !failing_apps(view(&json!({"apps": [app]})), silent).is_empty()
+            !failing_apps(
+                serde_json::from_value(json!({"token": "", "apps": [app], "unfinished": []})).unwrap(),
+                silent,
+            )
+            .is_empty()
         };
 
         assert!(!is_failing(json!({}), &[]));

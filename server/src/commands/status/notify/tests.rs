@@ -396,6 +396,7 @@ fn invalid_flags_are_refused_without_quoting_a_url() {
 
 #[tokio::test]
 async fn a_crashed_notifier_is_a_critical_problem_and_stops_the_heartbeat() {
+    let _ = x509::crypto_provider().install_default();
     let monitor = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut flags = NotifyFlags::default();
     flags.heartbeat_url.set(format!("http://{}/", monitor.local_addr().unwrap()));

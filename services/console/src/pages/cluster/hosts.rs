@@ -39,7 +39,8 @@ impl HostRow {
         self.load =
             pair("system/load_1min", "system/cpus_total").map(|(load, cpus)| UsageBar::load(load, cpus));
         self.memory = pair("tepui/memory/available_bytes", "system/mem_total_bytes").map(used);
-        self.disk = pair("tepui/disk/free_bytes", "tepui/disk/total_bytes").map(used);
+        self.disk = pair("tepui/disk/free_bytes", "tepui/disk/total_bytes")
+            .map(|(free, total)| UsageBar::disk(free / MEBIBYTE, total / MEBIBYTE));
     }
 }
 
