@@ -94,6 +94,8 @@ pub struct Rollback {
     pub further_back: String,
     /// Says how to reach the release before the one that runs.
     pub alternative: String,
+    /// If it resumes a rollback, the services that the earlier attempt hasn't broken. Only those are excused.
+    spared: Option<BTreeSet<String>>,
 }
 
 impl Rollback {
@@ -124,7 +126,16 @@ impl Rollback {
             Some(summary) => Box::pin(current.restore(clients, &summary)).await?,
             None => Box::pin(default_target(clients, &mut current)).await?,
         };
-        Box::pin(Rollback::plan(clients, lease, restored, &current)).await.map_err(refused)
+        let mut rollback =
+            Box::pin(Rollback::plan(clients, lease, restored, &current)).await.map_err(refused)?;
+
+        if choice::unfinished_target(&current.record) == Some(rollback.restored.summary.number)
+            && let Some(summary) = current.record.releases.first().cloned()
+        {
+            let left = Box::pin(current.restore(clients, &summary)).await?;
+            rollback.spared = Some(Box::pin(current.spared_since(clients, &left)).await?);
+        }
+        Ok(rollback)
     }
 
     async fn plan(
@@ -157,6 +168,7 @@ impl Rollback {
             restored,
             plan,
             stays: false,
+            spared: None,
             undoes: choice::just_left(record) == Some(number),
             further_back: choice::further_back(record, number),
             alternative: choice::further_back(
@@ -206,7 +218,8 @@ impl Rollback {
     ) -> anyhow::Result<String> {
         // A release that stays is only checked, so each of its failures counts.
         if !self.stays {
-            let failing = Box::pin(broken::failing(clients, &self.plan)).await?;
+            let mut failing = Box::pin(broken::failing(clients, &self.plan)).await?;
+            failing.retain(|id| self.spared.as_ref().is_none_or(|spared| spared.contains(id)));
             self.excuse(&failing);
             self.plan.broken.deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         }

@@ -14,14 +14,18 @@ pub fn named_target(record: &StackRecord, requested: Option<u64>) -> anyhow::Res
         );
     }
     // Its networks, counts and anonymous volumes are gone, and a new start may need its migrations.
-    let Some(last) = &record.last_result else {
+    if record.last_result.is_none() {
         bail!("{name} is down; start it with `tepui compose -p {name} up -d`, and then roll it back");
-    };
-    let resumed = if last.is_success { None } else { record.settings.rollback_target };
-    let Some(number) = requested.or(resumed) else { return Ok(None) };
+    }
+    let Some(number) = requested.or(unfinished_target(record)) else { return Ok(None) };
     let release = record.releases.iter().find(|release| release.number == number);
     let missing = || format!("{name} has no release {number}; name one of these: {}", list(&record.releases));
     release.map(Some).with_context(missing)
+}
+
+/// The release of a rollback that has failed or was interrupted, if that was the last command.
+pub fn unfinished_target(record: &StackRecord) -> Option<u64> {
+    if record.last_result.as_ref()?.is_success { None } else { record.settings.rollback_target }
 }
 
 /// The number of a release, with a mark unless it is good.
