@@ -1,6 +1,7 @@
 //! Reports the keys that have no effect or can't work, as [`crate::schema`] lists them.
 
 use super::ignored_values;
+use super::resources::MAX_NAMED;
 use super::service::{Context, Service};
 use crate::schema::{ATTACHMENT, CONFIG, NETWORK, SECRET, SERVICE, VOLUME};
 use crate::shape::{Outcome, Shape};
@@ -47,13 +48,13 @@ pub(super) fn check_logging(context: &Context<'_>) {
     let Some(row) = SERVICE.row("logging") else { return };
     let services = context.project.services.iter();
     let settings = services.filter_map(|(name, service)| Some((name, service.get("logging")?)));
-    let mut ignored = settings.filter(|(_, logging)| !row.is_default(logging));
-    let Some((name, logging)) = ignored.next() else { return };
+    let ignored: Vec<_> = settings.filter(|(_, logging)| !row.is_default(logging)).collect();
+    let Some((_, logging)) = ignored.first() else { return };
 
-    let names = match ignored.count() {
-        0 => name.clone(),
-        others => format!("{name} and {others} more"),
-    };
+    let mut names = Vec::from_iter(ignored.iter().take(MAX_NAMED).map(|(name, _)| name.as_str())).join(", ");
+    if ignored.len() > MAX_NAMED {
+        names += &format!(" and {} more", ignored.len() - MAX_NAMED);
+    }
     Reporter::new(context, "service", &names).check_entry(&SERVICE, "", "logging", logging);
 }
 

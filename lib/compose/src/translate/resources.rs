@@ -13,7 +13,7 @@ const DEFAULT_CPUS: f64 = 0.1;
 const NOMINAL_CPUS: f64 = NOMINAL_CPU_MILLI as f64 / 1000.0;
 const DEFAULT_MEGABYTES: f64 = 128.0;
 /// Maximum number of services that the note about memory limits names.
-const MAX_NAMED: usize = 5;
+pub(super) const MAX_NAMED: usize = 5;
 
 /// A request and its limit.
 #[derive(Clone, Copy)]

@@ -374,7 +374,7 @@ fn settings_without_effect_get_one_warning_with_their_line() {
 #[test]
 fn logging_gets_one_warning_for_all_services() {
     let warnings = stack("services: {a: &a {image: a, logging: {driver: syslog}}, b: *a, c: *a}").warnings;
-    assert!(warnings.len() == 1 && warnings[0].message.starts_with("service a and 2 more: logging"));
+    assert!(warnings.len() == 1 && warnings[0].message.starts_with("service a, b, c: logging"));
 }
 
 #[test]
