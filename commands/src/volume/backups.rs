@@ -105,7 +105,15 @@ async fn fetch(
             list.others.len()
         ));
     }
-    if list.all().next().is_none() {
+    if current.is_none()
+        && list.all().next().is_none()
+        && let Some(similar) = volumes.iter().find(|other| other.volume.ends_with(&format!("/{target}")))
+    {
+        print::note(print::visible(&format!(
+            "there is no volume {volume}; did you mean {}?",
+            similar.volume
+        )));
+    } else if list.all().next().is_none() {
         print::note(format_args!(
             "{volume} has no backups; `tepui volume backups` lists the volumes that have"
         ));

@@ -83,6 +83,9 @@ async fn resolve<'a>(master: &Master, names: &'a [String]) -> anyhow::Result<Vec
         if target.service.is_none() && !tasks.iter().any(|task| target.includes(task)) {
             find_all(&tasks, name)?;
         }
+        if target.is_idle_service(&tasks) {
+            print::note(format_args!("tepui: the service {name} is not running"));
+        }
         targets.push(target);
     }
     Ok(targets)
