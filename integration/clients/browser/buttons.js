@@ -58,6 +58,9 @@ const rollBackAfterAnotherApply = async page => {
   await page.goto(activity);
   assert.match(await outcome(page), /Done shop: rolled back to release 2/);
   await check(page, "rolled-back");
+
+  await page.goto(`${gateway}/ui/rollback/shop`);
+  assert.match(await page.innerText("h1"), /Undo the last rollback of shop, and deploy release 3 again/);
   return activity;
 };
 
@@ -78,6 +81,23 @@ const rollBackToFirst = async page => {
   await open(page, "button:text-is('Roll back')");
   assert.match(await outcome(page), /rolled back to release 1/);
   assert.equal(await running(), "one");
+};
+
+/** A rollback whose release crashes fails also when it is resumed, and the way back has a link. @param {Page} page */
+const failToRollBack = async page => {
+  await shell("tepui exec web touch /data/breaks-two");
+  await page.goto(`${gateway}/ui/rollback/shop?release=2`);
+  for (const attempt of ["first", "second"]) {
+    await open(page, "form.acts button");
+    assert.match(await outcome(page), /Not finished[^]*the rollback to release 2 has failed/, attempt);
+    await open(page, "text=Try again");
+  }
+
+  await page.goto(`${gateway}/ui/stack/shop#releases-tab`);
+  assert.match(await page.innerText("#last-result"), /by dana, failed/);
+  await open(page, "[aria-label='Roll back to release 1']");
+  await open(page, "form.acts button");
+  assert.match(await outcome(page), /rolled back to release 1/);
 };
 
 /** Takes a backup, and restores it as a copy and in place. @param {Page} page @param {string} name */
@@ -154,6 +174,7 @@ withBrowser(folder, ["--no-proxy-server"], async (/** @type {(options: object) =
   assert.equal(new Set(rows).size, 1);
   await rollBackToFirst(page);
   const form = await restore(page, "phone");
+  await failToRollBack(page);
 
   await refuseViewer(await signIn(viewerToken), activity, form);
 });

@@ -123,22 +123,12 @@ impl FromRequestParts<Arc<Console>> for UncheckedRequest {
 impl PageRequest {
     /// Whether the server that hosts the console accepts these credentials.
     pub fn is_known_by(&self, logins: &SessionCredentials) -> bool {
-        self.guard.knows(self.login_for_host(logins))
-    }
-
-    /// Tells later whether the server that hosts the console still accepts the user's credentials.
-    pub fn login_check(&self) -> impl Fn() -> bool + Send + use<> {
-        let guard = self.guard.clone();
-        let login = self.login_for_host(&self.logins).map(str::to_owned);
-        move || guard.knows(login.as_deref())
-    }
-
-    fn login_for_host<'a>(&self, logins: &'a SessionCredentials) -> Option<&'a str> {
-        match self.console.settings.host {
-            ConsoleHost::Cluster => logins.master.as_deref(),
-            ConsoleHost::Marathon => logins.marathon.as_deref(),
-            ConsoleHost::Chronos => logins.chronos.as_deref(),
-        }
+        let login = match self.console.settings.host {
+            ConsoleHost::Cluster => &logins.master,
+            ConsoleHost::Marathon => &logins.marathon,
+            ConsoleHost::Chronos => &logins.chronos,
+        };
+        self.guard.knows(login.as_deref())
     }
 
     /// The logins for a token that the server that hosts the console accepts.

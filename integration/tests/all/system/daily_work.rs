@@ -19,7 +19,7 @@ const COMPOSE: &str = r#"services:
     mem_limit: 32m
     stop_grace_period: 0s
     environment: {RELEASE: "${RELEASE}", THEME: "${UNSET_THEME}"}
-    command: [httpd, -f, -p, "8080"]
+    command: [sh, -c, 'test ! -e /data/breaks-$$RELEASE && exec httpd -f -p 8080']
     volumes: [data:/data, files:/files]
     labels:
       traefik.http.routers.web.rule: Host(`shop.example`)
@@ -76,7 +76,7 @@ fn services_have_one_name_and_an_editor_has_buttons_for_a_bad_night() {
 
     assert_contains(&page_text(&browser, "overview"), &["://shop.example", "In use on each host", " CPU"]);
     assert_contains(&page_text(&browser, "stack"), &["sales_report", "Show <b>prices</b>"]);
-    assert_eq!(shell("tepui compose history | grep -c 'dana.*rolled back'"), "2");
+    assert_eq!(shell("tepui compose history | grep -c 'dana.*rolled back'"), "3");
     for path in ["/stacks", "/v2/apps", "/volumes"] {
         assert_contains(
             &user.run(&format!("tepui audit dana {path} --json")),

@@ -39,6 +39,8 @@ pub struct JobPage {
     now: f64,
     facts: Vec<(&'static str, String)>,
     is_off: bool,
+    /// Whether only a deploy of its stack starts it, as for a migration.
+    is_one_shot: bool,
     may_edit: bool,
 }
 
@@ -122,6 +124,7 @@ impl JobPage {
     pub fn new(frame: Frame, job: &Value, history: JobHistory, framework: &str, now: f64) -> JobPage {
         let path = access_path(job);
         let passwords = Passwords::of(job);
+        let has_stack = job["labels"].get(STACK_LABEL).is_some();
         let job = &JobDefinition::from_json(job);
         let mut facts = facts(job);
         if !frame.roles.may_see_passwords(&path) {
@@ -138,6 +141,7 @@ impl JobPage {
             framework: framework.to_owned(),
             now,
             facts,
+            is_one_shot: has_stack && job.schedule.as_str().starts_with("R0/"),
             is_off: job.disabled.get() == Some(&true),
         }
     }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use client::delegated::RequestError;
 use http::StatusCode;
 use model::named_volumes::VolumePath;
+use model::overview::VolumeState;
 use model::volumes::transfers::VolumeRef;
 use stack::volumes::restore::{Choice, Restore, choose_companions, note_left_out};
 use stack::volumes::session::Session;
@@ -111,6 +112,8 @@ impl Found {
 
 struct Preview {
     hosts: Vec<Host>,
+    /// Its agent may still write to it, so no other agent can take its place.
+    is_unreachable: bool,
     suggested_name: String,
     /// What a replacement does, or why it can't be done.
     consequence: Option<Result<String, String>>,
@@ -126,7 +129,8 @@ async fn preview(servers: &UserServers, roles: &Roles, order: &Order) -> anyhow:
         consequence =
             Some(planned.map(|restore| restore.switch.consequence()).map_err(|error| describe(&error)));
     }
-    Ok(Preview { suggested_name: found.suggested_name(), hosts: found.hosts, consequence })
+    let is_unreachable = found.volume.state == VolumeState::Unreachable;
+    Ok(Preview { is_unreachable, suggested_name: found.suggested_name(), hosts: found.hosts, consequence })
 }
 
 async fn run(servers: &UserServers, roles: &Roles, order: &Order, gate: Gate) -> anyhow::Result<String> {
@@ -171,7 +175,8 @@ struct RestorePage<'a> {
 impl RestorePage<'_> {
     /// Whether the form can succeed, perhaps with another agent.
     fn has_form(&self) -> bool {
-        !matches!(self.preview.consequence, Some(Err(_))) || self.preview.hosts.len() > 1
+        !matches!(self.preview.consequence, Some(Err(_)))
+            || (self.preview.hosts.len() > 1 && !self.preview.is_unreachable)
     }
 }
 

@@ -14,6 +14,7 @@ use client::delegated::RequestError;
 use http::StatusCode;
 use model::stacks::{StackChange, StackRecord};
 use ring::digest::{SHA256, digest};
+use serde_json::Value;
 use stack::Clients;
 use stack::read::release::fetch_record;
 use stack::rollout::record::Lease;
@@ -32,11 +33,16 @@ use crate::{prose, time};
 /// No user may be watching, so the lease is given up after this time.
 const MAX_DURATION: Duration = Duration::from_mins(10);
 const LOGIN_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const LOGIN_ENDED: &str = "its login has ended";
 
 struct Preview {
     release: u64,
     description: String,
     fingerprint: String,
+    /// Whether the release still runs, so that there is nothing to roll back.
+    stays: bool,
+    /// Whether it deploys the release that was just rolled back.
+    undoes: bool,
     /// The user whose command is changing the stack.
     changed_by: Option<String>,
 }
@@ -57,6 +63,8 @@ impl Preview {
         let preview = Preview {
             release: rollback.restored.summary.number,
             description,
+            stays: rollback.stays && !rollback.plan.is_resumed,
+            undoes: rollback.undoes,
             fingerprint: hex::encode(digest(&SHA256, &state)),
             changed_by: record.lease.filter(|lease| lease.expires > time::now()).map(|lease| lease.user),
         };
@@ -100,7 +108,14 @@ async fn render(
     };
     let (preview, notes) = request.console.activities.preview(work).await?;
 
-    let title = format!("Roll {name} back to release {}?", preview.release);
+    let release = preview.release;
+    let title = if preview.stays {
+        format!("{name} still runs release {release}")
+    } else if preview.undoes {
+        format!("Undo the last rollback of {name}, and deploy release {release} again?")
+    } else {
+        format!("Roll {name} back to release {release}?")
+    };
     let frame = Frame {
         is_live: false,
         ..Box::pin(Frame::load(request, NavItem::Stacks, title, String::new())).await
@@ -149,8 +164,19 @@ async fn start(request: &PageRequest, name: &str, form: &Query) -> Result<String
     };
 
     let servers = UserServers::of(request)?;
-    let interruption = interruption(Instant::now() + MAX_DURATION, request.login_check());
-    let work = async move |gate| Box::pin(run(&servers.clients().await?, &order, gate, interruption)).await;
+    let master = request.master();
+    let work = async move |gate| {
+        let is_signed_in =
+            async || !matches!(master.get::<Value>("/access/may").await, Err(RequestError::Unauthorized));
+        let interruption = interruption(Instant::now() + MAX_DURATION, &is_signed_in);
+        let result = Box::pin(run(&servers.clients().await?, &order, gate, interruption)).await;
+
+        // A request may have been refused first, with advice for the CLI.
+        if result.is_err() && !is_signed_in().await {
+            bail!(describe_interruption(LOGIN_ENDED));
+        }
+        result
+    };
     request.console.activities.start(about, work).await
 }
 
@@ -178,18 +204,22 @@ async fn run(
         Ok(StackChange::Finish { is_success: true, message })
     };
     if let Some(cause) = lease.guard(Box::pin(work), interruption).await? {
-        bail!(
-            "The rollback was given up, because {cause}. The changes that were sent continue; try again to resume it."
-        );
+        bail!(describe_interruption(cause));
     }
     Ok(result)
 }
 
+fn describe_interruption(cause: &str) -> String {
+    format!(
+        "The rollback was given up, because {cause}. The changes that were sent continue; try again to resume it."
+    )
+}
+
 /// Returns why a rollback must give up its lease.
-async fn interruption(deadline: Instant, is_signed_in: impl Fn() -> bool) -> &'static str {
+async fn interruption(deadline: Instant, is_signed_in: impl AsyncFn() -> bool) -> &'static str {
     while Instant::now() < deadline {
-        if !is_signed_in() {
-            return "its login has ended";
+        if !is_signed_in().await {
+            return LOGIN_ENDED;
         }
         sleep(LOGIN_CHECK_INTERVAL).await;
     }
@@ -202,7 +232,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_rollback_is_given_up_after_its_time_or_with_its_login() {
-        assert!(interruption(Instant::now(), || true).await.contains("10 minutes"));
-        assert!(interruption(Instant::now() + MAX_DURATION, || false).await.contains("login"));
+        assert!(interruption(Instant::now(), async || true).await.contains("10 minutes"));
+        assert!(interruption(Instant::now() + MAX_DURATION, async || false).await.contains("login"));
     }
 }

@@ -116,10 +116,14 @@ impl Details {
         }
     }
 
+    /// Whether the last command has deployed the newest release, instead of failing on its way to something else.
+    pub fn runs_newest(&self) -> bool {
+        self.history.first().is_some_and(|result| result.is_success)
+    }
+
     /// Whether a good release may differ from what runs, so that a rollback needs no number.
     pub fn has_rollback_target(&self) -> bool {
-        let runs_newest = self.history.first().is_some_and(|result| result.is_success);
-        self.releases.iter().skip(usize::from(runs_newest)).any(|release| release.is_trusted())
+        self.releases.iter().skip(usize::from(self.runs_newest())).any(|release| release.is_trusted())
     }
 
     pub async fn read(request: &PageRequest, stack: &str, apps: &[WithJson<App>]) -> Details {

@@ -150,9 +150,12 @@ impl StackPage {
     /// Names the release, since a rollback without a number may undo the last one.
     fn last_good_link(&self) -> String {
         let has_rejected = self.details.releases.get(1).is_some_and(|release| release.is_rolled_back);
-        let runs_newest = self.details.history.first().is_some_and(|result| result.is_success);
         let good = self.details.releases.iter().skip(1).find(|release| release.is_trusted());
-        let number = if has_rejected && runs_newest { good.map(|release| release.number) } else { None };
+        let number = if has_rejected && self.details.runs_newest() {
+            good.map(|release| release.number)
+        } else {
+            None
+        };
         rollback_link(&self.frame.title, number)
     }
 

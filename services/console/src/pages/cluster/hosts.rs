@@ -65,7 +65,11 @@ pub(super) async fn read(request: &PageRequest, cluster: &Cluster) -> Vec<HostRo
             }
         }
     }
-    join_all(requests).await.into_iter().flatten().collect()
+    let rows = join_all(requests).await;
+
+    // Otherwise a user who may read no metrics would see only the silent hosts.
+    let is_refused = rows.iter().any(Option::is_none) && rows.iter().flatten().all(|row| row.is_silent);
+    if is_refused { Vec::new() } else { rows.into_iter().flatten().collect() }
 }
 
 async fn fetch(server: Server, path: String, mut row: HostRow) -> Option<HostRow> {
