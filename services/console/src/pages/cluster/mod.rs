@@ -109,8 +109,11 @@ pub async fn show(request: PageRequest) -> Response {
     // If Marathon can't reach the master, it will probably not answer here either.
     let timeout = if problem.is_none() { REQUEST_TIMEOUT } else { SHORT_TIMEOUT };
     let master = request.master();
-    let (cluster, problems) =
-        tokio::join!(master.get_within::<Cluster>("/overview", timeout), problems::load(&request, timeout));
+    let (cluster, problems, counts) = tokio::join!(
+        master.get_within::<Cluster>("/overview", timeout),
+        problems::load(&request, timeout),
+        Box::pin(stacks::read_counts(&request))
+    );
 
     match cluster {
         Ok(cluster) => {
@@ -118,7 +121,7 @@ pub async fn show(request: PageRequest) -> Response {
             let (roles, hosts, stacks) = tokio::join!(
                 Roles::load(&request),
                 Box::pin(hosts::read(&request, &cluster)),
-                Box::pin(stacks::read(&request, &problems))
+                Box::pin(stacks::read(&request, &counts, &problems))
             );
             let frame = Frame::new(&request, NavItem::Cluster, "");
             let frame = Frame { as_data: "GET /overview".to_owned(), ..frame.with_roles(roles) };

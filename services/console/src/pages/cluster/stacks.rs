@@ -1,7 +1,7 @@
 //! The stacks on the overview page, with their states and URLs.
 
 use futures_util::future::join_all;
-use model::overview::{ALL_STACKS, Apps};
+use model::overview::{ALL_STACKS, Apps, Jobs};
 
 use crate::pages::app_problems::AppProblems;
 use crate::pages::stacks::Summary;
@@ -28,17 +28,23 @@ pub(super) struct Stacks {
     pub total: usize,
 }
 
-/// Empty without Marathon. The page has a note if a scheduler doesn't answer.
-pub(super) async fn read(request: &PageRequest, problems: &AppProblems) -> Stacks {
+/// The schedulers' counts for each stack. Empty without a scheduler; the page has a note if one doesn't answer.
+pub(super) async fn read_counts(request: &PageRequest) -> (Apps, Jobs) {
     let filter = [("stack", ALL_STACKS), ("limit", "0")];
-    let (apps, jobs, failing) = tokio::join!(
-        app_state::read(request, &filter),
-        jobs::read(request, &filter),
-        Box::pin(problems.failing_stacks(request))
-    );
-    let Ok(apps) = apps else { return Stacks::default() };
+    let (apps, jobs) = tokio::join!(app_state::read(request, &filter), jobs::read(request, &filter));
+    (apps.unwrap_or_default(), jobs.unwrap_or_default())
+}
 
-    let summaries = Summary::by_stack(&apps, &jobs.unwrap_or_default(), &failing);
+pub(super) async fn read(
+    request: &PageRequest,
+    (apps, jobs): &(Apps, Jobs),
+    problems: &AppProblems,
+) -> Stacks {
+    if apps.stacks.is_empty() {
+        return Stacks::default();
+    }
+
+    let summaries = Summary::by_stack(apps, jobs, &Box::pin(problems.failing_stacks(request)).await);
     let mut states: Vec<(String, Status)> =
         summaries.into_iter().map(|(name, summary)| (name, summary.status())).collect();
     let total = states.len();
