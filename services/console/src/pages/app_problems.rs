@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use client::delegated::RequestError;
 use client::status::STATUS_PATH;
 use futures_util::future::join_all;
 use model::overview::AppRow;
@@ -38,16 +39,23 @@ fn fails_requests(problem: &Problem) -> bool {
 
 impl AppProblems {
     /// The stacks with an app that looks fine to Marathon, although its requests fail.
-    pub async fn failing_stacks(&self, request: &PageRequest) -> BTreeSet<String> {
+    pub async fn failing_stacks(&self, request: &PageRequest) -> Result<BTreeSet<String>, RequestError> {
         let failing = self.0.iter().filter(|problem| fails_requests(problem));
         let ids: BTreeSet<&str> = failing.filter_map(|problem| problem.path.as_deref()).collect();
         let filters: Vec<_> = ids.into_iter().take(MAX_FAILING).map(|id| [("id", id)]).collect();
         let requests: Vec<_> = filters.iter().map(|filter| app_state::read(request, filter)).collect();
 
-        let mut apps: Vec<AppRow> =
-            join_all(requests).await.into_iter().flatten().flat_map(|found| found.apps).collect();
+        let mut apps = Vec::new();
+        for found in join_all(requests).await {
+            match found {
+                Ok(found) => apps.extend(found.apps),
+                // The app was deleted, or is hidden from this user.
+                Err(why) if why.is_unavailable() => {}
+                Err(why) => return Err(why),
+            }
+        }
         self.mark(&mut apps);
-        apps.into_iter().filter(|app| app.state == REQUESTS_FAILING).map(|app| app.stack).collect()
+        Ok(apps.into_iter().filter(|app| app.state == REQUESTS_FAILING).map(|app| app.stack).collect())
     }
 
     fn reported_for(&self, id: &str) -> impl Iterator<Item = &Problem> {

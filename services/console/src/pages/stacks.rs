@@ -112,8 +112,9 @@ pub async fn list(request: PageRequest) -> Response {
     let (members, problems) =
         tokio::join!(Members::read(&request, ALL_STACKS, "0"), Box::pin(app_problems::read(&request)));
     match members {
-        Ok((frame, members)) => {
-            let by_stack = members.summaries(&Box::pin(problems.failing_stacks(&request)).await);
+        Ok((mut frame, members)) => {
+            let failing = Box::pin(problems.failing_stacks(&request)).await;
+            let by_stack = members.summaries(&frame.optional_part("Failing requests", failing));
             let total = by_stack.len();
             let offset =
                 request.parameter("offset").and_then(|text| text.parse().ok()).unwrap_or(0).min(total);
@@ -195,7 +196,8 @@ async fn read(request: &PageRequest, name: &str) -> Result<StackPage, RequestErr
     let mut networks = networks.unwrap_or_default().networks;
     networks.retain(|network| network.labels.get(STACK_LABEL).is_some_and(|stack| stack == name));
 
-    let summary = members.summaries(&Box::pin(problems.failing_stacks(request)).await).remove(name);
+    let failing = frame.optional_part("Failing requests", Box::pin(problems.failing_stacks(request)).await);
+    let summary = members.summaries(&failing).remove(name);
     // The record outlasts the apps and jobs, and so do their logs.
     let record = Box::pin(stack_details::record(request, name)).await;
     if summary.is_none() && record.is_none() {

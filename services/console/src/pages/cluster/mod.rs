@@ -121,9 +121,10 @@ pub async fn show(request: PageRequest) -> Response {
             let (roles, hosts, stacks) = tokio::join!(
                 Roles::load(&request),
                 Box::pin(hosts::read(&request, &cluster)),
-                Box::pin(stacks::read(&request, &counts, &problems))
+                Box::pin(stacks::read(&request, counts, &problems))
             );
-            let frame = Frame::new(&request, NavItem::Cluster, "");
+            let mut frame = Frame::new(&request, NavItem::Cluster, "");
+            let stacks = frame.optional_part("The stacks", stacks);
             let frame = Frame { as_data: "GET /overview".to_owned(), ..frame.with_roles(roles) };
             page(
                 StatusCode::OK,

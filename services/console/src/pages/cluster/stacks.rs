@@ -1,5 +1,6 @@
 //! The stacks on the overview page, with their states and URLs.
 
+use client::delegated::RequestError;
 use futures_util::future::join_all;
 use model::overview::{ALL_STACKS, Apps, Jobs};
 
@@ -28,23 +29,31 @@ pub(super) struct Stacks {
     pub total: usize,
 }
 
-/// The schedulers' counts for each stack. Empty without a scheduler; the page has a note if one doesn't answer.
-pub(super) async fn read_counts(request: &PageRequest) -> (Apps, Jobs) {
+type Counts = (Apps, Jobs);
+
+/// The schedulers' counts for each stack. They are empty for a scheduler that the console doesn't have.
+pub(super) async fn read_counts(request: &PageRequest) -> Result<Counts, RequestError> {
     let filter = [("stack", ALL_STACKS), ("limit", "0")];
     let (apps, jobs) = tokio::join!(app_state::read(request, &filter), jobs::read(request, &filter));
-    (apps.unwrap_or_default(), jobs.unwrap_or_default())
+    let jobs = match jobs {
+        Err(why) if why.is_unavailable() => Jobs::default(),
+        jobs => jobs?,
+    };
+    Ok((apps?, jobs))
 }
 
+/// Fails if any read does, since a stack must not look as if it ran or had no URL.
 pub(super) async fn read(
     request: &PageRequest,
-    (apps, jobs): &(Apps, Jobs),
+    counts: Result<Counts, RequestError>,
     problems: &AppProblems,
-) -> Stacks {
+) -> Result<Stacks, RequestError> {
+    let (apps, jobs) = counts?;
     if apps.stacks.is_empty() {
-        return Stacks::default();
+        return Ok(Stacks::default());
     }
 
-    let summaries = Summary::by_stack(apps, jobs, &Box::pin(problems.failing_stacks(request)).await);
+    let summaries = Summary::by_stack(&apps, &jobs, &Box::pin(problems.failing_stacks(request)).await?);
     let mut states: Vec<(String, Status)> =
         summaries.into_iter().map(|(name, summary)| (name, summary.status())).collect();
     let total = states.len();
@@ -52,14 +61,12 @@ pub(super) async fn read(
     states.truncate(MAX_STACKS);
 
     let requests: Vec<_> = states.into_iter().map(|(name, status)| row(request, name, status)).collect();
-    Stacks { rows: join_all(requests).await, total }
+    Ok(Stacks { rows: join_all(requests).await.into_iter().collect::<Result<_, _>>()?, total })
 }
 
-/// The stack's own page says so if its URLs can't be read.
-async fn row(request: &PageRequest, name: String, status: Status) -> StackRow {
-    let apps: Apps =
-        app_state::read(request, &[("stack", &name), ("limit", MAX_APPS)]).await.unwrap_or_default();
+async fn row(request: &PageRequest, name: String, status: Status) -> Result<StackRow, RequestError> {
+    let apps = app_state::read(request, &[("stack", &name), ("limit", MAX_APPS)]).await?;
     let ids: Vec<&str> = apps.apps.iter().map(|app| app.id.as_str()).collect();
-    let found = Box::pin(stack_details::urls(request, &ids)).await.unwrap_or_default();
-    StackRow { name, status, urls: found.into_iter().take(MAX_URLS).map(|row| row.url).collect() }
+    let found = Box::pin(stack_details::urls(request, &ids)).await?;
+    Ok(StackRow { name, status, urls: found.into_iter().take(MAX_URLS).map(|row| row.url).collect() })
 }
