@@ -65,7 +65,7 @@ impl OneShotService {
         match &apps[..] {
             [] if name == job.as_str() => Err(refusal.into()),
             [] => bail!(
-                "the service {name} is no job: it keeps running, or isn't deployed; see `tepui compose ps -a`"
+                "the service {name} is not a job: it is long-running, or isn't deployed; see `tepui compose ps -a`"
             ),
             [app] => Ok(OneShotService { marathon, id: PathId::new(&app.id) }),
             [first, other, ..] => bail!(

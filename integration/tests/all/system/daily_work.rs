@@ -112,7 +112,7 @@ fn check_names(user: &FreshHost, shell: &dyn Fn(&str) -> String) {
         assert_eq!(shell(&format!("tepui {command} sales_report")), "report sent", "{command}");
     }
     assert_contains(&failure("tepui exec sales_report true"), &["`tepui compose run sales_report COMMAND`"]);
-    assert_contains(&failure("tepui job run web"), &["the service web is no job"]);
+    assert_contains(&failure("tepui job run web"), &["the service web is not a job"]);
     assert_eq!(shell("tepui stats web --interval=1ms | grep -c shop_web"), "1");
     assert_eq!(shell("tepui stats sales_report --interval=1ms | wc -l"), "1");
 
