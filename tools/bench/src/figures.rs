@@ -11,8 +11,6 @@ use serde::{Deserialize, Serialize};
 
 /// Bound of a median or a total, as a multiple of the last release's.
 const TIME_BOUND: f64 = 1.5;
-/// Bound of container starts. They take 1.5 times as long as in a release without `ContainerBuilder`.
-const START_BOUND: f64 = 2.0;
 /// Bound of a longest or a single short time, which one stall of the machine can double.
 const PEAK_BOUND: f64 = 3.0;
 
@@ -74,12 +72,6 @@ impl Figures {
     pub fn time(&mut self, what: &str, time: Duration, aim: Duration) {
         self.aim(what, time, aim);
         self.times.insert(what.to_owned(), Time { shortest: time, bound: TIME_BOUND });
-    }
-
-    /// Like [`Figures::time`], for a time that consists of container starts.
-    pub fn start_time(&mut self, what: &str, time: Duration, aim: Duration) {
-        self.aim(what, time, aim);
-        self.times.insert(what.to_owned(), Time { shortest: time, bound: START_BOUND });
     }
 
     /// Like [`Figures::time`], for a longest or a single short time.

@@ -30,7 +30,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let outcome = runtime.block_on(measure(&cluster, &image, None));
     let (times, keeper) = outcome.with_context(|| tail_logs(dir.path()))?;
 
-    figures.start_time(
+    figures.time(
         "ACCEPT to TASK_RUNNING, cached image: p50",
         percentile(&times, 50),
         Duration::from_millis(12),

@@ -1,5 +1,5 @@
 //! Benchmark of the first deploy of a built image of Debian with Python, over a slow link and on loopback. The peer is the
-//! last release that pushed without compression, as both CLI and server.
+//! last release, as both CLI and server.
 //!
 //! `TEST_RELEASED_BIN` and `TEPUI_BIN` replace the release's binary and the one under test. Both must be optimised.
 
@@ -16,7 +16,6 @@ use crate::cluster::{tepui_binary, wait_until};
 use crate::figures::{Figures, Limits, millis, percentile};
 use crate::release::released_binary;
 
-const RELEASE: &str = "644b0bac";
 const DEPLOY_TIMEOUT: Duration = Duration::from_secs(300);
 const DOCKERFILE: &str = r#"FROM localhost/python
 COPY answer /
@@ -34,16 +33,16 @@ struct Link {
     /// The upload rate as `tc` spells it. Without one, CLI and server share a host's network.
     rate: Option<&'static str>,
     rounds: usize,
-    limits: Limits,
 }
 
 const LINKS: [Link; 2] = [
-    Link { name: "20 Mbit/s", rate: Some("20mbit"), rounds: 1, limits: Limits { aim: 0.5, bound: 0.6 } },
-    Link { name: "loopback", rate: None, rounds: 5, limits: Limits { aim: 1.1, bound: 1.4 } },
+    Link { name: "20 Mbit/s", rate: Some("20mbit"), rounds: 1 },
+    Link { name: "loopback", rate: None, rounds: 5 },
 ];
+const LIMITS: Limits = Limits { aim: 1.1, bound: 1.25 };
 
 pub fn run(figures: &mut Figures) -> Result<()> {
-    let programs = [tepui_binary()?, released_binary(Some(RELEASE))?];
+    let programs = [tepui_binary()?, released_binary()?];
     let storage = tempfile::Builder::new().prefix("tepui-bench-").tempdir_in("/var/tmp")?;
     build_base(storage.path());
     for link in &LINKS {
@@ -55,8 +54,8 @@ pub fn run(figures: &mut Figures) -> Result<()> {
         }
         let [ours, released] = samples.map(|times| percentile(&times, 50));
         let what = format!("first deploy, {}", link.name);
-        figures.note(&what, &format!("{}; {RELEASE}: {}", millis(ours), millis(released)));
-        figures.at_most(&format!("{what}: ratio to {RELEASE}"), ours.div_duration_f64(released), link.limits);
+        figures.note(&what, &format!("{}; the release: {}", millis(ours), millis(released)));
+        figures.at_most(&format!("{what}: ratio to the release"), ours.div_duration_f64(released), LIMITS);
     }
     Ok(())
 }

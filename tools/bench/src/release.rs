@@ -17,13 +17,13 @@ pub enum Binary {
     Released,
 }
 
-/// The optimised binary of a commit, or of the last release. It is built once. `TEST_RELEASED_BIN` replaces it.
-pub fn released_binary(commit: Option<&str>) -> Result<PathBuf> {
+/// The optimised binary of the last release. It is built once. `TEST_RELEASED_BIN` replaces it.
+pub fn released_binary() -> Result<PathBuf> {
     if let Some(path) = env::var_os("TEST_RELEASED_BIN") {
         return fs::canonicalize(path).context("finding TEST_RELEASED_BIN");
     }
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/released_binary.sh");
-    let output = Command::new(script).args(commit).stderr(Stdio::inherit()).output().context(script)?;
+    let output = Command::new(script).stderr(Stdio::inherit()).output().context(script)?;
     ensure!(output.status.success(), "{script} failed with {}", output.status);
     Ok(PathBuf::from(String::from_utf8(output.stdout)?.trim()))
 }

@@ -34,7 +34,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
         "tasks through one agent, 20 at a time",
         &format!("{:.2}/s", TASKS as f64 / took.as_secs_f64()),
     );
-    figures.start_time("600 tasks through one agent", took, Duration::from_secs(8));
+    figures.time("600 tasks through one agent", took, Duration::from_secs(8));
     wait_until("the last keeper to end", || cluster.keepers().is_empty())
 }
 

@@ -28,7 +28,7 @@ pub fn run_benchmark(name: &str) -> Result<Figures> {
         match binary {
             Binary::UnderTest => results_of(&mut command),
             Binary::Released => {
-                results_of(command.env("TEPUI_BIN", released_binary(None)?)).context("with the last release")
+                results_of(command.env("TEPUI_BIN", released_binary()?)).context("with the last release")
             }
         }
     })?;

@@ -67,7 +67,7 @@ http {
 type Samples = BTreeMap<&'static str, Vec<Load>>;
 
 pub fn run(figures: &mut Figures) -> Result<()> {
-    let release = released_binary(None)?;
+    let release = released_binary()?;
     let cluster = Cluster::start();
     let marathon = Marathon::start(&cluster, &[]);
     let app = start_app(&cluster, &marathon)?;
