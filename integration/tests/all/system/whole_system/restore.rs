@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use integration::{OrFail, eventually};
 use model::problems::Problem;
+use serde_json::Value;
 
 use super::Run;
 use super::clients::Route;
@@ -38,6 +39,7 @@ impl Run {
         }
         self.system.start_server();
         self.remove_former_agents();
+        self.wait_for_current_addresses();
         self.expected.is_restored = true;
         self.converge();
         assert_eq!(self.running_tasks(), tasks);
@@ -99,6 +101,17 @@ impl Run {
             let id = former["id"].as_str().or(former["id"]["value"].as_str()).or_fail("an agent's id");
             self.system.admin().run(&format!("tepui agents remove {id} --force"));
         }
+    }
+
+    /// Until an agent that has moved since the backup reaches the cluster service, its old address counts as down.
+    fn wait_for_current_addresses(&self) {
+        eventually("the cluster lists each agent at its current address", || {
+            let output = self.system.admin().try_run("tepui status --json");
+            let status: Value = serde_json::from_str(&output.stdout).ok()?;
+            let hosts = status["hosts"].as_array()?;
+            let is_listed = |address: String| hosts.iter().any(|host| host["address"] == address);
+            self.system.agents.iter().all(|agent| is_listed(agent.network.ip.to_string())).then_some(())
+        });
     }
 
     /// Runs the command with this beginning that each problem of a kind names.
