@@ -85,7 +85,7 @@ impl Broken {
         let failing = Some(halfway.map_or(soon, |halfway| halfway.min(soon)));
         // Docker: `depends_on` waits for as long as a dependency is starting.
         let starting = if need == Need::Dependency { halfway } else { failing };
-        WaitLimits { failing, starting }
+        WaitLimits { failing, starting, recovered: halfway }
     }
 }
 
@@ -104,6 +104,8 @@ pub struct WaitLimits {
     failing: Option<Instant>,
     /// For a service whose instances have all been launched, and haven't failed during the wait.
     starting: Option<Instant>,
+    /// For such a service if it is healthy, and only has to outlast its last crash.
+    recovered: Option<Instant>,
 }
 
 impl WaitLimits {
@@ -112,7 +114,16 @@ impl WaitLimits {
             .new_instances()
             .filter(|task| matches!(task.state.as_str(), "TASK_STAGING" | "TASK_STARTING" | "TASK_RUNNING"));
         let is_starting = launched.count() as u64 >= app.instances && target.failures.is_empty();
-        let limit = if is_starting { self.starting } else { self.failing };
+        let has_recovered = app.progress.watch_millis > 0
+            && judge(app, Demand::Healthy, &Evidence::new(app)) == Verdict::Working;
+
+        let limit = if !is_starting {
+            self.failing
+        } else if has_recovered {
+            self.recovered
+        } else {
+            self.starting
+        };
         limit.is_some_and(|limit| now >= limit)
     }
 }
@@ -408,5 +419,24 @@ mod tests {
 
         target.failures.insert("2027".to_owned());
         assert!(gives_up(Need::Dependency, "TASK_RUNNING", &target));
+    }
+
+    #[test]
+    fn a_service_that_runs_again_after_a_crash_is_awaited_until_its_watch_ends() {
+        let now = Instant::now();
+        let deadline = Some(now + 20 * RECOVERY_TIMEOUT);
+        let broken = Broken { excused: ids(&["/db"]), limits_wait: true, deadline, ..Broken::default() };
+        let limits = broken.wait_limits(&ids(&["/db"]), Need::Result, now);
+        let progress = AppProgress { watch_millis: 9000, ..AppProgress::default() };
+        let app =
+            |state: &str| view(&json!({"instances": 1, "tasks": [{"state": state}], "progress": progress}));
+
+        let mut target = Target::default();
+        assert!(!limits.is_reached(&app("TASK_RUNNING"), &target, now + RECOVERY_TIMEOUT));
+        assert!(limits.is_reached(&app("TASK_RUNNING"), &target, now + 10 * RECOVERY_TIMEOUT));
+        assert!(limits.is_reached(&app("TASK_STAGING"), &target, now + RECOVERY_TIMEOUT));
+
+        target.failures.insert("2027".to_owned());
+        assert!(limits.is_reached(&app("TASK_RUNNING"), &target, now + RECOVERY_TIMEOUT));
     }
 }
