@@ -24,6 +24,7 @@ mod marathon;
 mod mesos;
 mod names;
 mod networks;
+mod page_cache;
 mod peers;
 mod pull;
 mod push;

@@ -12,6 +12,7 @@ use integration::images::debian;
 
 use crate::cluster::{Registry, run_command, timed};
 use crate::figures::{Figures, Limits, millis, percentile};
+use crate::page_cache;
 use crate::peers::dev::tepui;
 use crate::peers::engines::{Containerd, Podman};
 use crate::peers::in_sandbox;
@@ -20,6 +21,8 @@ const LAYERS: usize = 3;
 const FILES: usize = 400;
 const FILE_BYTES: usize = 256 * 1024;
 const ROUNDS: usize = 3;
+/// Covers the large image, both compressed and unpacked.
+const MAX_WRITTEN_MB: u64 = 1000;
 
 pub fn run(figures: &mut Figures) -> Result<()> {
     // Installs and caches the image, for which the sandbox lacks a package mirror.
@@ -55,8 +58,7 @@ fn compare(figures: &mut Figures, what: &str, image: &str, dir: &Path) -> Result
         ours.args(["image", "pull", image]).arg(format!("--store={}", store("tepui").display()));
 
         for (times, mut pull) in samples.iter_mut().zip([ours, containerd.pull(image), podman.pull(image)]) {
-            // No pull pays for writing back the files of the one before.
-            rustix::fs::sync();
+            page_cache::prepare(MAX_WRITTEN_MB)?;
             times.push(timed(&mut pull)?);
         }
     }
@@ -77,7 +79,7 @@ fn compare(figures: &mut Figures, what: &str, image: &str, dir: &Path) -> Result
 fn skopeo_and_umoci(dir: &Path, image: &str) -> Result<Duration> {
     fs::create_dir_all(dir)?;
     let layout = dir.join("oci");
-    rustix::fs::sync();
+    page_cache::prepare(MAX_WRITTEN_MB)?;
     let start = Instant::now();
     run_command(
         Command::new("skopeo")

@@ -11,7 +11,8 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 
 use crate::cluster::{Cluster, Process, busybox_layout, run_command, tepui_binary, timed, wait_until};
-use crate::figures::{Figures, Limits, percentile};
+use crate::figures::{Figures, Limits, millis, percentile};
+use crate::page_cache;
 
 const FILES: u64 = 50;
 const MEGABYTES: u64 = 500;
@@ -86,16 +87,18 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let [mut backups, mut plain]: [Vec<Duration>; 2] = Default::default();
     for _ in 0..ROUNDS {
         fill(&data, MEGABYTES)?;
+        // Room for the snapshot and for the repository's new data.
+        page_cache::prepare(2 * MEGABYTES)?;
         backups.push(timed(&mut tepui("volume backup", "data --max_pause=1mins"))?);
+        page_cache::prepare(2 * MEGABYTES)?;
         plain.push(timed(restic("backup --force").arg(&data))?);
     }
 
-    let ratio = |ours: &[Duration], theirs: &[Duration]| {
-        percentile(ours, 50).div_duration_f64(percentile(theirs, 50))
-    };
+    let [backup, plain] = [backups, plain].map(|times| percentile(&times, 50));
+    figures.note("backup of 500 MB", &format!("{}; restic alone: {}", millis(backup), millis(plain)));
     figures.at_most(
         "backup of 500 MB, against restic alone",
-        ratio(&backups, &plain),
+        backup.div_duration_f64(plain),
         Limits { aim: 1.5, bound: 2.0 },
     );
 

@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use crate::cluster::{Process, busybox_layout, run_command, tepui_binary, timed, wait_until};
 use crate::figures::{Figures, Limits, millis};
+use crate::page_cache;
 
 const FILES: u64 = 200;
 const FILE_BYTES: u64 = 10 << 20;
@@ -67,7 +68,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
 
     fs::write(dir.join("pass"), "passphrase of the benchmark")?;
     run_command(tepui("volume target --passphrase_file=pass set").arg(dir.join("target")))?;
-    run_command(Command::new("sync").arg("-f").arg(dir))?;
+    page_cache::prepare((FILES * FILE_BYTES) >> 20)?;
     let copy = timed(Command::new("cp").arg("-a").arg(&data).arg(dir.join("copy")))?;
     fs::remove_dir_all(dir.join("copy"))?;
 
