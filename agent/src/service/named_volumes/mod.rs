@@ -63,7 +63,7 @@ use super::volume_mark::VolumeMark;
 pub(crate) use project::ProjectCopy;
 pub(crate) use project_records::{PROJECT_RECORDS, project_records};
 pub(crate) use project_source::{ProjectFile, ProjectSource};
-pub(crate) use reports::{VolumeReports, is_mark_reported, request_marks};
+pub(crate) use reports::{VolumeReports, request_marks};
 
 /// Maximum number of deleted volumes whose ids are remembered.
 const MAX_DELETED: usize = 2000;

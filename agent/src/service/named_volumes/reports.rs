@@ -1,6 +1,7 @@
 //! Keeps the list of volumes for the master up to date. Periodic scans notice a disk that is unmounted or comes back.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
@@ -29,10 +30,8 @@ pub(crate) type VolumeReports = watch::Receiver<Option<HeldVolumes>>;
 /// The disk usage in bytes, by path.
 type Sizes = Mutex<BTreeMap<String, u64>>;
 
-/// The paths in the latest list.
-static REPORTED: LazyLock<watch::Sender<BTreeSet<String>>> = LazyLock::new(watch::Sender::default);
-/// The marks in the latest list, each with its volume's path or persistence id.
-static REPORTED_MARKS: Mutex<BTreeSet<(String, u64)>> = Mutex::new(BTreeSet::new());
+/// The latest list of each agent, by its work directory. `tepui dev` runs several agents in one process.
+static REPORTED: LazyLock<watch::Sender<BTreeMap<PathBuf, Reported>>> = LazyLock::new(watch::Sender::default);
 static MARK_CHANGES: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
 
 /// Has the marks of persistent volumes read again.
@@ -40,13 +39,22 @@ pub(crate) fn request_marks() {
     MARK_CHANGES.send_replace(());
 }
 
-pub(crate) fn is_mark_reported(volume: &str, mark: u64) -> bool {
-    lock(&REPORTED_MARKS).contains(&(volume.to_owned(), mark))
+/// The parts of a list that jobs and exiting containers wait for.
+struct Reported {
+    paths: BTreeSet<String>,
+    /// The marks, each with its volume's path or persistence id.
+    marks: BTreeSet<(String, u64)>,
 }
 
-fn list_marks(report: &HeldVolumes) -> BTreeSet<(String, u64)> {
-    let named = report.volumes.iter().filter_map(|held| Some((held.path.clone(), held.mark?)));
-    named.chain(report.persistent_marks.iter().map(|held| (held.id.clone(), held.mark))).collect()
+impl Reported {
+    fn of(report: &HeldVolumes) -> Reported {
+        let named = report.volumes.iter().filter_map(|held| Some((held.path.clone(), held.mark?)));
+        let persistent = report.persistent_marks.iter().map(|held| (held.id.clone(), held.mark));
+        Reported {
+            paths: report.volumes.iter().map(|held| held.path.clone()).collect(),
+            marks: named.chain(persistent).collect(),
+        }
+    }
 }
 
 /// Requests a scan after each write to a watched file: a changed project file must count as data before the next `up`
@@ -61,15 +69,27 @@ async fn scan_after_writes(watcher: Option<&FileWatcher>) {
 }
 
 impl NamedVolumes {
+    pub(crate) fn is_mark_reported(&self, volume: &str, mark: u64) -> bool {
+        let all = REPORTED.borrow();
+        all.get(self.paths.work_dir()).is_some_and(|list| list.marks.contains(&(volume.to_owned(), mark)))
+    }
+
+    fn set_reported(&self, reported: Reported) {
+        REPORTED.send_modify(|all| {
+            all.insert(self.paths.work_dir().to_owned(), reported);
+        });
+    }
+
     /// Waits, for at most [`INTERVAL`], until the provisional volumes that an exited container has changed are in the list
     /// for the master, so that its successor starts on this agent.
     pub(crate) async fn report_changes(self, container: ContainerId) {
+        let work_dir = self.paths.work_dir().to_owned();
         let changed = spawn_blocking(move || self.changed_by(&container)).await.unwrap_or_default();
         if !changed.is_empty() {
             NamedVolumes::request_scan();
-            let has_all =
-                |paths: &BTreeSet<String>| changed.iter().all(|path| paths.contains(&path.to_string()));
-            let _ = timeout(INTERVAL, REPORTED.subscribe().wait_for(has_all)).await;
+            let has_all = |list: &Reported| changed.iter().all(|path| list.paths.contains(&path.to_string()));
+            let mut lists = REPORTED.subscribe();
+            let _ = timeout(INTERVAL, lists.wait_for(|all| all.get(&work_dir).is_some_and(has_all))).await;
         }
     }
 
@@ -122,11 +142,9 @@ impl NamedVolumes {
             report.keeps_marks = true;
             report.persistent_marks.clone_from(&lock(persistent_marks));
 
-            let paths = report.volumes.iter().map(|volume| volume.path.clone()).collect();
-            let marks = list_marks(&report);
+            let reported = Reported::of(&report);
             sender.send_if_modified(|last| last.replace(report) != *last);
-            REPORTED.send_replace(paths);
-            *lock(&REPORTED_MARKS) = marks;
+            self.set_reported(reported);
 
             // Pause as long as the scan took even if a change is pending, so that scans don't run back to back.
             let scan_time = began.elapsed().min(INTERVAL / 4);
@@ -186,5 +204,30 @@ impl NamedVolumes {
             Some((path.to_string(), data.map_or(Some(0), |data| measure(&data).ok())?))
         });
         sizes.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wire::link::HeldVolume;
+
+    use super::*;
+    use crate::service::paths::Paths;
+
+    #[test]
+    fn agents_in_one_process_keep_their_reported_marks_apart() {
+        let work = tempfile::tempdir().unwrap();
+        let [first, second] = ["1", "2"].map(|name| NamedVolumes::new(&Paths::new(work.path().join(name))));
+        let list_with = |mark| {
+            let volume = HeldVolume { path: "/data".into(), mark: Some(mark), ..HeldVolume::default() };
+            Reported::of(&HeldVolumes { volumes: vec![volume], ..HeldVolumes::default() })
+        };
+
+        first.set_reported(list_with(7));
+        second.set_reported(list_with(5));
+
+        assert!(first.is_mark_reported("/data", 7));
+        assert!(!first.is_mark_reported("/data", 5));
+        assert!(second.is_mark_reported("/data", 5));
     }
 }

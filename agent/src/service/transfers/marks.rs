@@ -9,22 +9,23 @@ use model::volumes::transfers::{BackupCompleteness, Member, Order, VolumeRef};
 
 use super::job::Job;
 use super::{Result, Transfers, refused};
-use crate::service::named_volumes::{NamedVolumes, is_mark_reported, request_marks};
+use crate::service::named_volumes::{NamedVolumes, request_marks};
 use crate::service::volume_mark::VolumeMark;
 
 /// How long a job waits until its marks are in the list for the master.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Delays a job's result, so that the master knows these marks by then.
-fn await_report(job: &Job, marks: &[(&VolumeRef, u64)]) {
-    request_marks();
-    // The work is done, even if the report is late or the job is cancelled.
-    let _ = job.wait(REPORT_TIMEOUT, || {
-        Ok(marks.iter().all(|(volume, mark)| is_mark_reported(&volume.name, *mark)))
-    });
-}
-
 impl Transfers {
+    /// Delays a job's result, so that the master knows these marks by then.
+    fn await_report(&self, job: &Job, marks: &[(&VolumeRef, u64)]) {
+        request_marks();
+        let store = NamedVolumes::new(&self.paths);
+        // The work is done, even if the report is late or the job is cancelled.
+        let _ = job.wait(REPORT_TIMEOUT, || {
+            Ok(marks.iter().all(|(volume, mark)| store.is_mark_reported(&volume.name, *mark)))
+        });
+    }
+
     fn find_mark(&self, volume: &VolumeRef) -> Result<VolumeMark> {
         match volume.path() {
             Some(path) => Ok(NamedVolumes::new(&self.paths).mark(&path)),
@@ -81,14 +82,14 @@ impl Transfers {
                 }
             }
         }
-        await_report(job, &marks);
+        self.await_report(job, &marks);
     }
 
     /// Makes a reverted volume current.
     pub(super) fn accept(&self, order: &Order, job: &Job) -> Result<()> {
         let marking = order.marking.as_ref().ok_or_else(|| refused("the order has no marks"))?;
         let volume = &order.transfer.volume;
-        await_report(job, &[(volume, self.raise_mark(volume, marking)?)]);
+        self.await_report(job, &[(volume, self.raise_mark(volume, marking)?)]);
         Ok(())
     }
 }
