@@ -112,7 +112,7 @@ pub const IGNORED: &[&str] =
     &["containerizer", "checkpoint", "shell", "overwrite", "framework_capabilities", "partition_aware"];
 
 /// Default memory limit of a task that is started as in Docker, since users rarely know how much memory an image needs.
-const IMAGE_LIMITS: &str = "mem:1024";
+const IMAGE_MEMORY_LIMIT: f64 = 1024.0;
 /// Failover timeout: the master keeps the framework this long after `tepui run` has disconnected.
 pub(super) const FAILOVER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Failover timeout of a task that was left running, whose scheduler never returns.
@@ -191,10 +191,11 @@ impl RunOptions {
         let image = run_flags.image.text().or(positionals.image.as_deref());
         let image = image.map(|image| image.strip_prefix("docker://").unwrap_or(image).to_owned());
         let hint = program_hint(&positionals);
-        // The default memory limit applies only to `tepui run IMAGE` without `--mem` and `--resources`.
+        // The default memory limit applies only to `tepui run IMAGE` without another size for the memory.
         let has_size =
             run_flags.mem.is_given() || run_flags.resources.text() != run_flags.resources.default_text();
-        let default_limits = if positionals.image.is_some() && !has_size { IMAGE_LIMITS } else { "" };
+        let mut limits = limits(run_flags.limits.text().unwrap_or_default())?;
+        let has_image_limits = positionals.image.is_some() && !has_size && add_memory_limit(&mut limits);
 
         // `tepui run IMAGE [ARGUMENTS]` behaves like `docker run`.
         let as_docker = positionals.are_arguments;
@@ -249,7 +250,7 @@ impl RunOptions {
                     environment,
                     user: run_flags.user.get()?,
                     resources,
-                    limits: limits(run_flags.limits.text().unwrap_or(default_limits))?,
+                    limits,
                     volumes,
                     kill_grace: run_flags.kill_grace.get()?,
                     max_completion: run_flags.max_completion_time.get()?,
@@ -261,7 +262,7 @@ impl RunOptions {
             has_terminal: run_flags.tty.get()?,
             role: role(run_flags.role.text().unwrap_or("*"))?,
             is_role_given: run_flags.role.is_given(),
-            has_image_limits: !default_limits.is_empty() && !run_flags.limits.is_given(),
+            has_image_limits,
             principal: principal(&run_flags, flags)?,
             kill_after: run_flags.kill_after.get()?,
             wait: run_flags.wait.get()?,
@@ -403,6 +404,15 @@ fn limits(text: &str) -> Result<Vec<(String, f64)>, CommandError> {
     parts.map(|part| parse_part(part).ok_or_else(invalid)).collect()
 }
 
+/// Adds the default memory limit of an image, and returns whether `limits` had none.
+fn add_memory_limit(limits: &mut Vec<(String, f64)>) -> bool {
+    let is_missing = limits.iter().all(|(name, _)| name != "mem");
+    if is_missing {
+        limits.push(("mem".to_owned(), IMAGE_MEMORY_LIMIT));
+    }
+    is_missing
+}
+
 /// Parses variables: `NAME=value`, or one JSON object as `mesos-execute` takes it.
 pub fn environment(texts: &[String]) -> Result<Vec<(String, String)>, CommandError> {
     let mut variables = Vec::new();
@@ -462,6 +472,17 @@ mod tests {
         assert_eq!((read("cpus:2; mem:1G"), read("")), (Some(all), Some(Vec::new())));
         assert_eq!(read("mem:infinite").unwrap()[0].1, f64::INFINITY);
         assert_eq!([read("mem:0"), read("cpus:1G"), read("mem")], [None, None, None]);
+    }
+
+    #[test]
+    fn a_limit_that_is_not_named_keeps_its_default() {
+        for (flag, expected, is_default) in
+            [("", "mem:1024", true), ("cpus:2", "cpus:2;mem:1024", true), ("mem:64", "mem:64", false)]
+        {
+            let mut completed = limits(flag).unwrap();
+            assert_eq!(add_memory_limit(&mut completed), is_default, "{flag}");
+            assert_eq!(completed, limits(expected).unwrap());
+        }
     }
 
     #[test]

@@ -183,7 +183,7 @@ fn join(options: &mut RunOptions, team: &Team) -> anyhow::Result<()> {
     restrictions.check_role(options.role.as_str())?;
     if options.has_image_limits && !restrictions.allows(Rule::BeyondQuota) {
         let task = &mut options.task.base;
-        task.limits.clear();
+        task.limits.retain(|(name, _)| name != "mem");
         task.resources = task.resources.filter(|resource| &*resource.name != "mem");
         task.resources.add_one(&Resource::scalar("mem", IMAGE_MEMORY));
     }
