@@ -42,6 +42,7 @@ pub mod services;
 pub mod shared_flags;
 pub mod since;
 pub mod size;
+pub mod stack_inputs;
 pub mod stack_networks;
 pub mod stacks;
 pub mod task_input;

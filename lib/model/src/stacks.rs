@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::releases::{NewRelease, ReleaseSummary};
+use crate::stack_inputs::StackInputs;
 
 /// A lease that isn't renewed for this long can be taken by another client.
 pub const LEASE_TIME: Duration = Duration::from_secs(20);
@@ -141,6 +142,9 @@ pub struct StackSettings {
     /// For each service under the rules of an earlier release, a hash of the keys that those ignore. Under `/` and the name
     /// of a newer behaviour, the ids of the apps and jobs that may lack it, separated by commas. Also [`DOCKERENV_KEY`].
     pub legacy: BTreeMap<String, String>,
+    /// What the running services were deployed with; `None` if that is unknown. It outlasts them, until `down -v`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub inputs: Option<Box<StackInputs>>,
     /// The paths of the stack's own named volumes.
     pub volumes: BTreeSet<String>,
     /// The image names that the next `apply` resolves again.
@@ -316,7 +320,7 @@ pub enum StackChange {
     ConfirmRelease(u64),
     /// Protects the release with this number, its images and its file copies from eviction while the lease lasts.
     HoldRelease(u64),
-    /// Removes all releases.
+    /// Removes all releases, and [`StackSettings::inputs`].
     DropReleases,
     /// Records a failure with this message, and keeps the lease. The next `Begin` starts a new entry, for the rollback.
     RecordFailure(String),

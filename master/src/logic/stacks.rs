@@ -253,7 +253,10 @@ fn decide(
             releases::find_summary(&mut record, number)?;
             record.lease = record.lease.map(|lease| Lease { held_release: Some(number), ..lease });
         }
-        StackChange::DropReleases => record.releases.clear(),
+        StackChange::DropReleases => {
+            record.releases.clear();
+            record.settings.inputs = None;
+        }
         StackChange::RecordFailure(message) => {
             record.last_result = result(false, &message, &record.origin, kept_release);
             record.lease = record.lease.map(|lease| Lease { has_begun: false, ..lease });
@@ -271,7 +274,11 @@ fn decide(
             if volumes.is_empty() {
                 record.origin = Origin::default();
             }
+            let inputs = record.settings.inputs.take();
             record.settings = surviving_settings(StackSettings { volumes, ..record.settings });
+            if record.settings.outlasts_stack() {
+                record.settings.inputs = inputs;
+            }
             record.last_result = result(true, "deleted", &Origin::default(), None);
             archive_result(&mut record);
             record.lease = None;
@@ -458,6 +465,23 @@ mod tests {
             assert!(send(table, 1.0, "anna", change));
         }
         assert!(table.is_empty());
+    }
+
+    #[test]
+    fn inputs_outlast_a_deletion_until_the_releases_are_dropped() {
+        let table = &mut StackTable::new();
+        let images = [("/shop/db".to_owned(), "db:1".to_owned())].into();
+        let settings = StackSettings { images, inputs: Some(Box::default()), ..StackSettings::default() };
+        let begin = StackChange::Begin { origin: Origin::default(), settings };
+        for change in [StackChange::Acquire, begin, StackChange::Delete([].into())] {
+            assert!(send(table, 0.0, "anna", change));
+        }
+        assert!(table.get("shop").unwrap().settings.inputs.is_some());
+
+        for change in [StackChange::Acquire, StackChange::DropReleases, StackChange::Delete([].into())] {
+            assert!(send(table, 1.0, "anna", change));
+        }
+        assert_eq!(table.get("shop").unwrap().settings.inputs, None);
     }
 
     #[test]
