@@ -161,7 +161,7 @@ impl UsageBar {
 #[derive(Clone, Debug, Template)]
 #[template(
     ext = "html",
-    source = r#"{% if is_bar %}<svg class="bar health" role="img" aria-label="{{ label }}">{% for one in bars %}<rect class="{{ one.0 }}" x="{{ one.1 }}" width="{{ one.2 }}"/>{% endfor %}</svg>{% else if !ticks.is_empty() %}<span class="ticks" role="img" aria-label="{{ label }}">{% for class in ticks %}<i class="{{ class }}"></i>{% endfor %}</span>{% endif %}"#
+    source = r#"{% if is_bar %}<svg class="bar health" role="img" aria-label="{{ label }}">{% for bar in bars %}<rect class="{{ bar.0 }}" x="{{ bar.1 }}" width="{{ bar.2 }}"/>{% endfor %}</svg>{% else if !ticks.is_empty() %}<span class="ticks" role="img" aria-label="{{ label }}">{% for class in ticks %}<i class="{{ class }}"></i>{% endfor %}</span>{% endif %}"#
 )]
 pub struct Ticks {
     is_bar: bool,
