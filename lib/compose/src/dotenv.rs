@@ -39,11 +39,26 @@ impl EnvFiles {
             report.spend(&at, consumed.len());
 
             let sources = [outer_variables, &[&self.values]].concat();
+            // The variables of a service's file are its entries. Those of `.env` are used only where they are interpolated.
+            let mut keys = report.recorder.keys.clone();
+            let is_for_service = !keys.is_empty();
+            if is_for_service {
+                keys.push(statement.name.to_owned());
+            }
+
             let value = match statement.value {
                 Assigned::Nothing => None,
-                Assigned::Inherited => lookup(&sources, statement.name).map(str::to_owned),
+                Assigned::Inherited => {
+                    let value = lookup(&sources, statement.name);
+                    if is_for_service {
+                        report.at_keys(keys, |report| report.use_variable(&at, statement.name, value, None));
+                    }
+                    value.map(str::to_owned)
+                }
                 Assigned::Literal(value) => Some(value),
-                Assigned::Template(template) => substitute(&template, &at, &sources, report),
+                Assigned::Template(template) => {
+                    report.at_keys(keys, |report| substitute(&template, &at, &sources, report))
+                }
                 Assigned::Invalid(message) => {
                     report.error(at.problem(message));
                     None

@@ -94,6 +94,11 @@ impl Resolver<'_, '_> {
         }
         let id = ServiceId { file, name: extends.text("service")?.to_owned() };
         self.resolve(&id, &extends.at)?;
+        let recorder = &mut self.source.report.recorder;
+        recorder.add_base(
+            (extending.file.as_deref(), extending.name.as_str()),
+            (id.file.as_deref(), id.name.as_str()),
+        );
         let base = self.resolved.get(&id)?;
         self.source.report.spend(&extends.at, base.size()).then(|| Node::new(&base.at, base.value.clone()))
     }
@@ -121,10 +126,12 @@ impl Resolver<'_, '_> {
         if !service.is_null()
             && let Some(directory) = id.file.as_deref().and_then(Path::parent)
         {
-            interpolate(&mut service, self.variables, &mut source.report);
             let scope = Scope { directory, variables: self.variables };
             let keys = vec!["services".to_owned(), id.name.clone()];
+            source.report.recorder.base_file.clone_from(&id.file);
+            source.report.at_keys(keys.clone(), |report| interpolate(&mut service, scope.variables, report));
             Checker { scope, report: &mut source.report, keys }.check(&mut service, &schema::SERVICE);
+            source.report.recorder.base_file = None;
         }
         Some(service)
     }

@@ -16,8 +16,29 @@ pub(crate) fn interpolate(node: &mut Node, variables: &Variables, report: &mut R
             Some(expanded) => *text = expanded,
             None => node.clear(Tag::Invalid),
         },
-        _ => node.for_children(&mut |child| interpolate(child, variables, report)),
+        Value::Map(entries) => {
+            for (key, child) in entries {
+                interpolate_at(key.clone(), child, variables, report);
+            }
+        }
+        Value::List(items) => {
+            let parent = report.recorder.keys.last().map(String::as_str);
+            let has_pairs = matches!(parent, Some("environment" | "labels" | "args"));
+            for item in items {
+                match item.as_str().and_then(|text| text.split('=').next()).map(str::to_owned) {
+                    Some(name) if has_pairs => interpolate_at(name, item, variables, report),
+                    _ => interpolate(item, variables, report),
+                }
+            }
+        }
+        _ => {}
     }
+}
+
+fn interpolate_at(key: String, node: &mut Node, variables: &Variables, report: &mut Report) {
+    report.recorder.keys.push(key);
+    interpolate(node, variables, report);
+    report.recorder.keys.pop();
 }
 
 /// Substitutes the variables in a text; the first of `sources` that has a name wins. None after an error.
@@ -88,6 +109,13 @@ impl Template<'_> {
         }
 
         let value = lookup(self.sources, name);
+        let default = match operation.strip_prefix(':').unwrap_or(operation).split_at_checked(1) {
+            Some(("-", word)) => Some(word),
+            Some(("+", _)) => Some(""),
+            _ => None,
+        };
+        self.report.use_variable(self.at, name, value, default);
+
         if operation.is_empty() {
             if value.is_none() {
                 self.report.unset_variable(self.at, name);

@@ -13,6 +13,7 @@ mod check;
 mod dotenv;
 mod extends;
 mod files;
+mod inputs;
 mod interpolate;
 mod load;
 mod merge;
@@ -39,6 +40,7 @@ mod version_1;
 mod yaml;
 
 pub use files::{MAX_FILE_SIZE, default_files, read};
+pub use inputs::{Inputs, OptionalEnvFile, VariableUse};
 pub use load::{Options, load, project_name};
 pub use node::{Map, Node, Value};
 pub use one_off::OneOff;

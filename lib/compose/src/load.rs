@@ -115,6 +115,10 @@ impl Loader<'_> {
             variables = self.variables(&variables, directory);
         }
 
+        let recorder = &mut self.source.report.recorder;
+        directory.clone_into(&mut recorder.directory);
+        recorder.inputs.files = paths.iter().map(|path| recorder.name_of(path)).collect();
+
         let files: Vec<Vec<Node>> =
             paths.iter().map(|path| self.source.documents(path, &Location::default())).collect();
         let name = self.name(&files, &variables, directory);
@@ -139,6 +143,7 @@ impl Loader<'_> {
 
         let mut project = Project { name, directory: directory.to_owned(), ..Project::default() };
         self.fill_and_validate(&mut project, model, variables);
+        project.inputs = std::mem::take(&mut self.source.report.recorder.inputs);
         Some(project)
     }
 
@@ -150,9 +155,13 @@ impl Loader<'_> {
             profiles = split(&variables, "COMPOSE_PROFILES", ",");
         }
         normalize::fill(project, model, &profiles, &variables, &mut self.source);
+        let recorder = &mut self.source.report.recorder;
+        recorder.inputs.env_files =
+            self.source.variable_files.iter().map(|path| recorder.name_of(path)).collect();
         project.secret_files.extend(self.source.variable_files.drain(..));
         project.environment = std::mem::take(&mut self.inherited);
         project.environment.extend(variables);
+        normalize::note_build_secrets(project, &mut self.source.report);
         if !self.source.report.is_incomplete {
             validate::validate(project, &mut self.source.report);
         }
@@ -231,7 +240,7 @@ impl Loader<'_> {
         let mut name_node =
             files.iter().flatten().filter_map(|document| document.get("name")).next_back().cloned();
         if let Some(node) = &mut name_node {
-            interpolate(node, variables, report);
+            report.at_keys(vec!["name".to_owned()], |report| interpolate(node, variables, report));
         }
 
         let mut name = project_name(&name_node.and_then(|node| node.scalar()).unwrap_or_default());
@@ -260,7 +269,14 @@ impl Loader<'_> {
             // Compose: a file can override and extend the services that it includes.
             let mut merged = Node::default();
             for entry in document.remove("include").unwrap_or_default().items() {
-                match self.include(entry, scope) {
+                let recorder = &self.source.report.recorder;
+                let outer_scope = recorder.scope.clone();
+                let outer_origins = recorder.origins.clone();
+                let included = self.include(entry, scope);
+                self.source.report.recorder.scope = outer_scope;
+                self.source.report.recorder.origins = outer_origins;
+
+                match included {
                     Some(included) => merge("", &mut merged, included),
                     None => self.source.report.is_incomplete |= entry.tag != Tag::Reset,
                 }
@@ -281,6 +297,7 @@ impl Loader<'_> {
         };
         let paths = paths_at("path")?;
         let directory = entry.text("project_directory").map(Path::new).or(paths.first()?.parent())?;
+        self.source.report.recorder.scope = self.source.report.recorder.name_of(paths.first()?);
         let variables = match paths_at("env_file")?.as_slice() {
             [] => self.source.with_dotenv(outer.variables, directory),
             env_files => self.source.with_env_files(outer.variables, env_files, entry),

@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 use crate::dotenv::EnvFiles;
 use crate::interpolate::Variables;
 use crate::node::Tag;
+use crate::problem::Report;
 use crate::project::{RESOURCES, references};
 use crate::source::Source;
 use crate::traefik::is_traefik;
-use crate::{Location, Map, Node, Project, Value};
+use crate::{Location, Map, Node, OptionalEnvFile, Project, Value};
 
 /// Moves the services and resources of `model` into a project that has its name and directory.
 pub(crate) fn fill(
@@ -34,7 +35,7 @@ pub(crate) fn fill(
             project.services.insert(name, service);
         } else {
             if is_traefik(&service) {
-                add_env_files(&mut service, "label_file", "labels", variables, source);
+                add_env_files(&name, &mut service, "label_file", "labels", variables, source);
                 add_defaults(&mut service, &project.directory);
                 project.inactive_traefiks.insert(name.clone(), service);
             }
@@ -42,9 +43,9 @@ pub(crate) fn fill(
         }
     }
 
-    for service in project.services.values_mut().filter(|service| service.tag != Tag::Invalid) {
-        add_env_files(service, "env_file", "environment", variables, source);
-        add_env_files(service, "label_file", "labels", variables, source);
+    for (name, service) in project.services.iter_mut().filter(|(_, service)| service.tag != Tag::Invalid) {
+        add_env_files(name, service, "env_file", "environment", variables, source);
+        add_env_files(name, service, "label_file", "labels", variables, source);
         add_defaults(service, &project.directory);
         add_dependencies(service);
     }
@@ -56,6 +57,7 @@ pub(crate) fn fill(
 
 /// Replaces the files at `files_key` by their entries at `key`, where the existing entries win.
 fn add_env_files(
+    service_name: &str,
     service: &mut Node,
     files_key: &str,
     key: &str,
@@ -66,15 +68,56 @@ fn add_env_files(
     let to_variable = |(name, value): (&str, &Node)| Some((name.to_owned(), value.as_str()?.to_owned()));
     let inline_variables: Variables = service.map(key).filter_map(to_variable).collect();
     let mut env_files = EnvFiles::default();
+    let mut optional_files = Vec::new();
+    source.report.recorder.keys = ["services", service_name, key].map(str::to_owned).into();
     for file in files.items() {
+        let Some(path) = file.text("path").map(Path::new) else { continue };
         let is_optional = file.get("required").and_then(Node::as_bool) == Some(false);
-        if let Some(path) = file.text("path").map(Path::new).filter(|path| !is_optional || path.exists()) {
+        if !is_optional || path.exists() {
             source.env_file(path, file, &[variables, &inline_variables], &mut env_files);
         }
+        if is_optional {
+            optional_files.push((path, &file.at));
+        }
     }
+    source.report.recorder.keys.clear();
+
     let entries = service.or_insert(key, Value::Null).make_map();
     for (name, value) in env_files.nodes {
         entries.entry(name).or_insert(value);
+    }
+
+    for (path, at) in optional_files {
+        let file = source.locate(path).file;
+        let recorder = &mut source.report.recorder;
+        let name = recorder.name_of(path);
+        if key == "environment" {
+            let supplied = service.map(key).filter(|(_, value)| value.at.file == file);
+            let variables = path.exists().then(|| supplied.filter_map(to_variable).collect());
+            let service = service_name.to_owned();
+            recorder.inputs.optional_env_files.push(OptionalEnvFile {
+                service,
+                at: at.clone(),
+                name,
+                variables,
+            });
+        } else if path.exists() {
+            recorder.inputs.files.insert(name);
+        }
+    }
+}
+
+/// Notes the variables from which builds take secrets. For the secrets of a container, an unset one is always an error.
+pub(crate) fn note_build_secrets(project: &Project, report: &mut Report) {
+    for (name, service) in &project.services {
+        for item in service.find(&["build", "secrets"]).into_iter().flat_map(Node::items) {
+            let secret = item.as_str().or(item.text("source")).and_then(|key| project.secrets.get(key));
+            if let Some(variable) = secret.and_then(|secret| secret.text("environment")) {
+                let value = project.environment.get(variable).map(String::as_str);
+                let keys = ["services", name, "build"].map(str::to_owned).into();
+                report.at_keys(keys, |report| report.use_variable(&item.at, variable, value, None));
+            }
+        }
     }
 }
 

@@ -102,6 +102,7 @@ pub(crate) struct Report {
     pub notes: BTreeSet<Problem>,
     /// Uses of variables that are not set. The message is the variable's name.
     unset: BTreeSet<Problem>,
+    pub recorder: crate::inputs::Recorder,
     /// The limit that was exceeded. Loading stops there, so other errors may be its consequences.
     exceeded: Option<Problem>,
     size: usize,
@@ -138,6 +139,20 @@ impl Report {
 
     pub fn unset_variable(&mut self, at: &Location, name: &str) {
         self.unset.insert(at.problem(name));
+    }
+
+    /// Notes that the current value uses a variable.
+    pub fn use_variable(&mut self, at: &Location, name: &str, value: Option<&str>, default: Option<&str>) {
+        let size = self.recorder.add_use(at, name, value, default);
+        self.spend(at, size);
+    }
+
+    /// Runs a step of loading for the value at these keys.
+    pub fn at_keys<T>(&mut self, keys: Vec<String>, step: impl FnOnce(&mut Report) -> T) -> T {
+        let outer = std::mem::replace(&mut self.recorder.keys, keys);
+        let result = step(self);
+        self.recorder.keys = outer;
+        result
     }
 
     /// Counts bytes against the size limit, before they are allocated. Returns whether loading may go on.

@@ -7,7 +7,7 @@ use serde_json::{Value as Json, json};
 
 use crate::short_mounts::RELATIVE;
 use crate::traefik::StandIn;
-use crate::{Map, Node, Problem};
+use crate::{Inputs, Map, Node, Problem};
 
 /// The sections whose entries services refer to. A service has keys of the same names.
 pub(crate) const RESOURCES: [&str; 4] = ["networks", "volumes", "secrets", "configs"];
@@ -38,6 +38,8 @@ pub struct Project {
     pub environment: BTreeMap<String, String>,
     /// The files of all secrets, and all env files.
     pub secret_files: BTreeSet<PathBuf>,
+    /// Its files, and the uses of its variables.
+    pub inputs: Inputs,
     /// What is valid but probably not meant.
     pub warnings: Vec<Problem>,
     /// Remarks that are never errors.

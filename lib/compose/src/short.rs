@@ -136,7 +136,7 @@ pub(crate) fn depends_on(checker: &mut Checker<'_>, node: &mut Node) -> Result<(
 }
 
 /// Turns a list of `NAME=VALUE` or a mapping into a mapping of strings. `default` gives the value of a name alone.
-fn pairs(checker: &mut Checker<'_>, node: &mut Node, default: &dyn Fn(&str) -> Value) -> Result<(), Problem> {
+fn pairs(checker: &mut Checker<'_>, node: &mut Node, default: &Value) -> Result<(), Problem> {
     if let Value::List(items) = &node.value {
         let mut map = Map::new();
         for item in items.iter().filter(|item| !item.is_null()) {
@@ -161,12 +161,7 @@ fn pairs(checker: &mut Checker<'_>, node: &mut Node, default: &dyn Fn(&str) -> V
         match entry.scalar() {
             _ if name.is_empty() => checker.error(&entry.at, "the name is empty"),
             Some(text) => entry.value = Value::Text(text),
-            None if entry.is_null() => {
-                entry.value = default(name);
-                if !checker.report.spend(&entry.at, entry.size()) {
-                    break;
-                }
-            }
+            None if entry.is_null() => entry.value.clone_from(default),
             None => {
                 checker.error(&entry.at, &expected(&format!("a string for {}", quote(name)), entry).message);
             }
@@ -177,13 +172,24 @@ fn pairs(checker: &mut Checker<'_>, node: &mut Node, default: &dyn Fn(&str) -> V
 
 /// Rewrites labels to a mapping of strings; a name alone gets an empty value.
 pub(crate) fn labels(checker: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem> {
-    pairs(checker, node, &|_| "".into())
+    pairs(checker, node, &"".into())
 }
 
 /// Rewrites variables to a mapping of strings; a name alone takes the project's variable, or stays null.
 pub(crate) fn environment(checker: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem> {
-    let variables = checker.scope.variables;
-    pairs(checker, node, &|name| variables.get(name).cloned().map_or(Value::Null, Value::Text))
+    pairs(checker, node, &Value::Null)?;
+
+    let entries = node.make_map().iter_mut();
+    for (name, entry) in entries.filter(|(_, entry)| !matches!(entry.tag, Tag::Reset | Tag::Invalid)) {
+        if entry.is_null() && !checker.report.is_stopped() {
+            let value = checker.scope.variables.get(name).map(String::as_str);
+            let keys = checker.keys.iter().chain([name]).cloned().collect();
+            checker.report.at_keys(keys, |report| report.use_variable(&entry.at, name, value, None));
+            checker.report.spend(&entry.at, value.map_or(0, str::len));
+            entry.value = value.map_or(Value::Null, Value::from);
+        }
+    }
+    Ok(())
 }
 
 /// Rewrites `HOST:ADDRESS` and mappings to a list of `HOST=ADDRESS`.

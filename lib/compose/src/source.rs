@@ -63,7 +63,14 @@ impl Source<'_> {
         let mut env_files = EnvFiles::default();
         for path in paths {
             self.variable_files.push(files::clean(path));
+            let earlier = env_files.values.clone();
             self.env_file(path, entry, &[outer], &mut env_files);
+
+            for (name, value) in &env_files.values {
+                if !outer.contains_key(name) && earlier.get(name) != Some(value) {
+                    self.report.recorder.origins.insert(name.clone(), files::clean(path));
+                }
+            }
         }
         self.report.spend(&entry.at, outer.iter().map(|(name, value)| name.len() + value.len()).sum());
         env_files.values.extend(outer.clone());

@@ -1,8 +1,8 @@
 //! What a Compose project was last deployed with, so that a later deploy can tell what it lacks. Viewers can read it, so
 //! it has names and counts, and never a variable's value.
 //!
-//! A file is named by its path in the project's directory, or by its last component if it lies elsewhere. So all
-//! checkouts agree.
+//! A file is named by its path from the project's directory, or by its last component if it lies outside of that
+//! directory's parent. So all checkouts agree.
 
 use std::collections::{BTreeMap, BTreeSet};
 
