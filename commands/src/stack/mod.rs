@@ -39,8 +39,15 @@ model::flags! {
         connection: connection::ConnectionFlags,
     }
 
+    /// The flag of each command that makes a plan.
+    pub struct AcceptFlag {
+        /// Go on despite these losses, each as the refusal has named it, such as port:3000.
+        accept: Option<String>,
+    }
+
     /// Flags of `apply` and `diff`.
     pub struct PlanFlags {
+        losses: AcceptFlag,
         /// Remove the stack's apps, pods, jobs and networks that are no longer in the files.
         prune: bool,
         /// Take over apps, pods and jobs that belong to no stack, or to another one, and a stack of another project.

@@ -10,13 +10,18 @@ use stack::Clients;
 use stack::logic::definitions::restarts;
 use stack::logic::images::build::Work;
 use stack::logic::planner::facts::Facts;
+use stack::logic::planner::losses::Accepted;
 use stack::logic::planner::options::{GivenSettings, Options};
 use stack::logic::planner::plan::Plan;
 use stack::logic::planner::source::Source;
 use stack::read::planning::Draft;
 
-use super::{PlanFlags, build};
+use super::{AcceptFlag, PlanFlags, build};
 use crate::scheduler::definition::parse_amount;
+
+pub(crate) fn read_accepted(flags: &Flags) -> Result<Accepted, CommandError> {
+    Ok(flags.typed::<AcceptFlag>().accept.parse(str::parse::<Accepted>)?.unwrap_or_default())
+}
 
 pub(crate) fn read_options(flags: &Flags) -> Result<Options, CommandError> {
     let plan_flags: PlanFlags = flags.typed();
@@ -31,6 +36,7 @@ pub(crate) fn read_options(flags: &Flags) -> Result<Options, CommandError> {
         pull_secret.map_err(|why| plan_flags.pull_secret.invalid_value("…", why.to_string()))?;
 
     Ok(Options {
+        accepted: read_accepted(flags)?,
         prune: plan_flags.prune.get()?,
         adopt: plan_flags.adopt.get()?,
         force: plan_flags.force.get()?,

@@ -20,12 +20,13 @@ use stack::rollout::rollback::Rollback;
 use stack::{Clients, with_timeout};
 
 use super::arguments::{self, args};
-use super::{ServerFlags, connect, files, interaction, origin};
+use super::{AcceptFlag, ServerFlags, connect, files, interaction, origin, planning};
 
 model::flags! {
     pub struct RollbackFlags {
         /// Validate and print the changes, without making them.
         dry_run: bool,
+        losses: AcceptFlag,
         /// Take over from another command that is changing the stack, instead of waiting for it.
         force_unlock: bool,
         /// Stop waiting after this time, with exit code 1. Running the command again resumes it.
@@ -70,6 +71,7 @@ pub(crate) fn execute(flags: &Flags, matches: &ArgMatches, project: &compose::Op
     let force_unlock = rollback_flags.force_unlock.get()?;
     let timeout = rollback_flags.timeout.get()?;
     let requested = matches.get_one::<u64>("release").copied();
+    let accepted = planning::read_accepted(flags)?;
 
     forbid_core_files();
     block_on(async {
@@ -78,8 +80,9 @@ pub(crate) fn execute(flags: &Flags, matches: &ArgMatches, project: &compose::Op
         let lease = Lease::new(&clients.master, name).map_err(failed)?;
 
         if is_dry_run {
-            let rollback =
-                Box::pin(Rollback::choose(&clients, &lease, name, requested)).await.map_err(failed)?;
+            let rollback = Box::pin(Rollback::choose(&clients, &lease, name, requested, &accepted))
+                .await
+                .map_err(failed)?;
             print::line(&format!("{}{name}: dry run, nothing was changed", rollback.describe()))
                 .map_err(failed)?;
             return Ok(ExitCode::SUCCESS);
@@ -87,7 +90,8 @@ pub(crate) fn execute(flags: &Flags, matches: &ArgMatches, project: &compose::Op
 
         let work = async {
             with_timeout(timeout, lease.acquire(force_unlock)).await?;
-            let mut rollback = Box::pin(Rollback::choose(&clients, &lease, name, requested)).await?;
+            let mut rollback =
+                Box::pin(Rollback::choose(&clients, &lease, name, requested, &accepted)).await?;
             if requested.is_none() && rollback.undoes && std::io::stdin().is_terminal() {
                 let number = rollback.restored.summary.number;
                 print::note(format_args!("{name}: {}", rollback.alternative));

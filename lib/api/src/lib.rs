@@ -18,6 +18,7 @@ pub mod fields;
 mod ids;
 mod job_name;
 pub mod labels;
+pub mod losses;
 pub mod networks;
 pub mod published;
 pub mod reasons;

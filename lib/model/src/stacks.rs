@@ -161,6 +161,15 @@ pub struct StackSettings {
     /// Where the mounts of a Compose project's paths have their data. It outlasts the services, as that data does.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub mounts: Vec<RecordedMount>,
+    /// The published ports for which the stack has needed no substitute. They outlast the services, as their clients do.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub ports: BTreeSet<u16>,
+    /// The host paths that the user has accepted to share with another stack.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub shared_paths: BTreeSet<String>,
+    /// Those of `volumes` that have no `name` in the files, so that Docker would prefix them with the project's.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub unnamed_volumes: BTreeSet<String>,
     /// The release to which the last command has rolled back. If that command did not succeed, the next rollback resumes it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rollback_target: Option<u64>,

@@ -334,14 +334,25 @@ fn renew_or_take_lease(
     }
 }
 
-/// The settings that outlive a deleted stack: its volumes, images and hosts, what belongs to those, and its Traefik.
+/// The settings that outlive a deleted stack: its volumes, images and hosts, what belongs to those, its ports and its Traefik.
 fn surviving_settings(settings: StackSettings) -> StackSettings {
     if !settings.outlasts_stack() && !settings.legacy.contains_key(STAND_IN_KEY) {
         return StackSettings::default();
     }
 
-    let StackSettings { mut legacy, volumes, images, mut pulled, hosts, mut addresses, mut mounts, .. } =
-        settings;
+    let StackSettings {
+        mut legacy,
+        volumes,
+        images,
+        mut pulled,
+        hosts,
+        mut addresses,
+        mut mounts,
+        ports,
+        shared_paths,
+        mut unnamed_volumes,
+        ..
+    } = settings;
     legacy.retain(|key, _| key == DOCKERENV_KEY || key == STAND_IN_KEY);
     if volumes.is_empty() && hosts.is_empty() {
         addresses.clear();
@@ -350,7 +361,20 @@ fn surviving_settings(settings: StackSettings) -> StackSettings {
     if images.is_empty() {
         pulled.clear();
     }
-    StackSettings { legacy, volumes, pulled, images, hosts, addresses, mounts, ..StackSettings::default() }
+    unnamed_volumes.retain(|path| volumes.contains(path));
+    StackSettings {
+        legacy,
+        volumes,
+        pulled,
+        images,
+        hosts,
+        addresses,
+        mounts,
+        ports,
+        shared_paths,
+        unnamed_volumes,
+        ..StackSettings::default()
+    }
 }
 
 /// An empty record for a new stack, if its name is valid and its top-level path has room or can make it.

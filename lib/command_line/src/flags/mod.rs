@@ -51,6 +51,9 @@ const ADDRESSES: [(&str, &str); 3] = [
     ("LIBPROCESS_ADVERTISE_PORT", "advertise_port"),
 ];
 
+/// Flags with a list that is separated by commas. They may also be repeated.
+const LISTS: [&str; 1] = ["accept"];
+
 /// Flags whose text is passed on unchanged, including quotes.
 const VERBATIM: [&str; 3] = ["command", "ip_discovery_command", "name"];
 
@@ -256,9 +259,7 @@ impl FlagSet {
         let is_on_command_line = |name: &str| matches.value_source(name) == Some(ValueSource::CommandLine);
         for flag in self.rows() {
             for name in names(flag).filter(|name| is_on_command_line(name)) {
-                if let Some(value) = matches.get_one::<String>(name) {
-                    found.value(flag.name, name, value);
-                }
+                found.value(flag.name, name, &all_values(matches, name).join(","));
             }
         }
         for flag in self.rows().filter(|flag| flag.form == FlagType::Bool) {
@@ -560,7 +561,7 @@ fn older_arg(flag: &Flag, former_name: &'static str) -> Arg {
 
 /// Makes the argument take one value. For a boolean the value is optional, and must follow a `=`.
 fn with_value(arg: Arg, flag: &Flag) -> Arg {
-    let arg = arg.action(ArgAction::Set);
+    let arg = arg.action(if LISTS.contains(&flag.name) { ArgAction::Append } else { ArgAction::Set });
     match flag.form {
         FlagType::Bool => arg.num_args(0..=1).require_equals(true).default_missing_value("true"),
         _ => arg.num_args(1),

@@ -66,6 +66,7 @@ fn of_end(end: &str) -> Option<&'static str> {
         "cpus" | "cpu" | "gpus" | "weight" | "tail" | "instances" | "mesos_task_mem" | "mesos_task_disk" => {
             "NUMBER"
         }
+        "accept" => "KIND:SUBJECT,…",
         "headroom" => "FRACTION",
         "recovery_agent_removal_limit" => "PERCENT",
         "cpuset_cpus" | "cpuset_mems" | "host_access" => "LIST",

@@ -17,6 +17,7 @@ use super::{Outcome, release, teardown};
 use crate::logic::files::in_place;
 use crate::logic::health::broken::Broken;
 use crate::logic::health::target::Wait;
+use crate::logic::planner::losses::Accepted;
 use crate::logic::planner::options::Options;
 use crate::logic::planner::plan::{self, Plan};
 use crate::logic::planner::snapshot::Snapshot;
@@ -105,6 +106,7 @@ impl Rollback {
         lease: &Lease<'_>,
         name: &str,
         requested: Option<u64>,
+        accepted: &Accepted,
     ) -> anyhow::Result<Rollback> {
         let record = Box::pin(find_record(clients, name)).await?;
         let named = choice::named_target(&record, requested)?.cloned();
@@ -114,8 +116,9 @@ impl Rollback {
         if named.is_none()
             && let Some(restored) = Box::pin(surviving_release(clients, &mut current)).await?
         {
-            let mut rollback =
-                Box::pin(Rollback::plan(clients, lease, restored, &current)).await.map_err(refused)?;
+            let mut rollback = Box::pin(Rollback::plan(clients, lease, restored, &current, accepted))
+                .await
+                .map_err(refused)?;
             rollback.stays = true;
             // Otherwise the next rollback would resume this one after a failure, and not go further back.
             rollback.plan.settings.rollback_target = None;
@@ -127,7 +130,7 @@ impl Rollback {
             None => Box::pin(default_target(clients, &mut current)).await?,
         };
         let mut rollback =
-            Box::pin(Rollback::plan(clients, lease, restored, &current)).await.map_err(refused)?;
+            Box::pin(Rollback::plan(clients, lease, restored, &current, accepted)).await.map_err(refused)?;
 
         if choice::unfinished_target(&current.record) == Some(rollback.restored.summary.number)
             && let Some(summary) = current.record.releases.first().cloned()
@@ -143,6 +146,7 @@ impl Rollback {
         lease: &Lease<'_>,
         restored: Restored,
         current: &Current,
+        accepted: &Accepted,
     ) -> anyhow::Result<Rollback> {
         let record = &current.record;
         let number = restored.summary.number;
@@ -155,7 +159,7 @@ impl Rollback {
         in_place::check_release(&restored.stack, &record.settings, &current.snapshot)?;
         lost::check_volumes(&restored, current)?;
         let source = Source::Release(Box::new(restored.clone()));
-        let options = Options { prune: true, ..Options::default() };
+        let options = Options { prune: true, accepted: accepted.clone(), ..Options::default() };
         let (mut plan, _) = Box::pin(Draft::new(clients, &source, &options)).await?.finish(&options)?;
         Box::pin(require_artifacts(clients, &restored, &plan)).await?;
         restored.adapt(&mut plan);
@@ -350,7 +354,7 @@ async fn return_to_last_good(
         ));
     }
 
-    let mut rollback = Box::pin(Rollback::plan(clients, lease, restored, &current)).await?;
+    let mut rollback = Box::pin(Rollback::plan(clients, lease, restored, &current, &Accepted::all())).await?;
     rollback.plan.passwords.add_all(&failed_plan.passwords);
     rollback.excuse(&failed_plan.broken.excused);
     rollback.plan.broken.limits_wait = true;

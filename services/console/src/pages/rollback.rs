@@ -16,6 +16,7 @@ use model::stacks::{StackChange, StackRecord};
 use ring::digest::{SHA256, digest};
 use serde_json::Value;
 use stack::Clients;
+use stack::logic::planner::losses::Accepted;
 use stack::read::release::fetch_record;
 use stack::rollout::record::Lease;
 use stack::rollout::rollback::Rollback;
@@ -56,7 +57,8 @@ impl Preview {
         requested: Option<u64>,
     ) -> anyhow::Result<(Preview, Rollback)> {
         let record: StackRecord = fetch_record(clients, name).await?.unwrap_or_default();
-        let rollback = Box::pin(Rollback::choose(clients, lease, name, requested)).await?;
+        let rollback =
+            Box::pin(Rollback::choose(clients, lease, name, requested, &Accepted::default())).await?;
 
         let description = rollback.describe();
         let state = serde_json::to_vec(&(&record.last_result, &description))?;

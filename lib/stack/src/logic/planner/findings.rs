@@ -9,11 +9,15 @@ use compose::{Problem, Problems};
 use routing::warning::RouteWarning;
 use serde::Deserialize as _;
 
+use super::losses::Loss;
+
 /// The problems of a stack, which are collected so that one run reports all of them.
 #[derive(Debug, Default)]
 pub struct Findings {
     pub errors: Vec<Problem>,
     pub warnings: Vec<Problem>,
+    /// Errors unless the user [accepts](super::losses) them.
+    pub losses: Vec<Loss>,
     /// Warnings that `--strict` doesn't turn into errors.
     pub notes: Vec<Problem>,
     /// The warnings and notes that hold as long as the files do. They are [not repeated](super::repeats).

@@ -6,6 +6,7 @@ pub mod dry_run;
 pub mod facts;
 pub mod findings;
 pub mod job_order;
+pub mod losses;
 pub mod options;
 pub mod plan;
 pub mod prepare;

@@ -3,6 +3,7 @@
 use compose::translate::{EarlierServices, LackingBehaviours};
 use model::stacks::StackSettings;
 
+use super::losses::Accepted;
 use super::services::ServiceSelection;
 use crate::logic::definitions::single_run::Decisive;
 use crate::logic::images::build::Building;
@@ -10,6 +11,7 @@ use crate::logic::images::build::Building;
 /// The values of [`commands::stack::PlanFlags`], and `--volumes`.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
+    pub accepted: Accepted,
     pub prune: bool,
     pub volumes: bool,
     pub adopt: bool,

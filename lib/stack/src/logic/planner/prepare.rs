@@ -22,6 +22,7 @@ use model::stacks::{StackRecord, StackSettings, find_other};
 use super::dry_run::{self, Located};
 use super::facts::{Facts, Halt, Question, Step};
 use super::findings::Findings;
+use super::losses;
 use super::options::Options;
 use super::plan::{self, Plan};
 use super::removal::{Removal, Selection, Stop};
@@ -106,6 +107,7 @@ pub fn plan(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Fi
         }
     }
     repeats::leave_out(&mut plan, source.project(), &options, &mut findings);
+    losses::judge(&mut findings, &options.accepted);
     Ok((plan, findings))
 }
 
@@ -242,6 +244,9 @@ fn draft(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Findi
         unrecognized::keep_generations(&mut stack, snapshot);
     }
 
+    let skipped = source.project().map(|project| options.selection.skipped(project, &stack));
+    let skipped = skipped.transpose()?.unwrap_or_default();
+
     let addresses = choose_addresses(facts, &mut stack, source, options, &mut findings)?;
     let mut assignment = Assignment::default();
     if source.is_compose() {
@@ -250,8 +255,6 @@ fn draft(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Findi
         requirements::check_agents(&stack, agents, !facts.is_joined, &mut findings);
     }
 
-    let skipped = source.project().map(|project| options.selection.skipped(project, &stack));
-    let skipped = skipped.transpose()?.unwrap_or_default();
     let hosts = Hosts::new(facts, &stack, options.settings.hosts.clone())?;
     let cluster = placement::Cluster { snapshot, agents, records, hosts: &hosts };
     let placed = placement::place(&mut stack, &skipped, cluster, options.force, &mut findings);
