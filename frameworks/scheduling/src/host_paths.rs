@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use api::host_paths::is_lasting_data;
 use model::docker::Parameters;
 use model::problems::{Problem, ProblemKind, Subject};
 use model::text::shell_word;
@@ -19,18 +20,6 @@ pub const MAX_ADVISED: usize = 1000;
 const MAX_PER_WORKLOAD: usize = 10;
 /// Maximum number of characters of a suggested volume name, without its number.
 const MAX_NAME: usize = 60;
-
-/// Directories and files that have no data of workloads, with all below them.
-const SYSTEM_PATHS: &str = "/bin /boot /dev /lib /lib32 /lib64 /proc /run /sbin /sys /tmp \
-    /usr/bin /usr/include /usr/lib /usr/lib64 /usr/local/bin /usr/sbin /usr/share/zoneinfo /usr/src \
-    /var/cache /var/lock /var/log /var/run /var/tmp /var/lib/containerd /var/lib/dbus /var/lib/tepui \
-    /etc/group /etc/hostname /etc/hosts /etc/localtime /etc/machine-id /etc/os-release /etc/passwd /etc/resolv.conf \
-    /etc/shadow /etc/ssl/certs /etc/timezone";
-/// Directories that are mounted to inspect the host. Some below them do have data, such as `/etc/letsencrypt`.
-const SYSTEM_PARENTS: [&str; 7] =
-    ["/", "/etc", "/usr", "/var", "/var/lib", "/var/lib/docker", "/var/lib/docker/containers"];
-/// The names and extensions of sockets, logs and the like.
-const TRANSIENT_NAMES: [&str; 7] = ["lock", "log", "logs", "pid", "sock", "socket", "tmp"];
 
 /// The host paths to which a container may write, including those in its parameters of `docker run`.
 pub fn written<P>(volumes: &[Volume<P>], parameters: &[Parameter]) -> Vec<String> {
@@ -51,7 +40,7 @@ pub fn written<P>(volumes: &[Volume<P>], parameters: &[Parameter]) -> Vec<String
 pub fn advise(map: &VolumeMap, subject: &Subject, workload: &str, written: &[String]) -> Vec<Problem> {
     // Collecting the components drops repeated and final slashes.
     let paths = written.iter().map(|path| Path::new(path).components().collect::<PathBuf>());
-    let paths: BTreeSet<PathBuf> = paths.filter(|path| is_data(path)).collect();
+    let paths: BTreeSet<PathBuf> = paths.filter(|path| is_lasting_data(path)).collect();
     let mark = format!("{workload}{HOST_PATHS_SEGMENT}");
     if paths.is_empty() || !needs_backups(map, &mark) {
         return Vec::new();
@@ -71,15 +60,6 @@ pub fn advise(map: &VolumeMap, subject: &Subject, workload: &str, written: &[Str
         Problem::advice(ProblemKind::HostPathUnprotected, subject.clone(), cause, remedy).owned_by(workload)
     };
     paths.iter().take(MAX_PER_WORKLOAD).map(advice).collect()
-}
-
-/// Whether a host path may have data. A relative one is in the sandbox.
-fn is_data(path: &Path) -> bool {
-    let name = path.extension().or(path.file_name()).unwrap_or_default();
-    path.has_root()
-        && !SYSTEM_PATHS.split_whitespace().any(|system| path.starts_with(system))
-        && !SYSTEM_PARENTS.iter().any(|parent| path == Path::new(parent))
-        && !TRANSIENT_NAMES.iter().any(|transient| name == *transient)
 }
 
 /// Whether no `--never` counts at a path. As with schedules, the longest path decides.

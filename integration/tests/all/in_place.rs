@@ -180,9 +180,23 @@ fn a_renamed_directory_gets_no_second_writer() {
     assert_eq!(host.run("compose -p blog exec @ -T db ls /data").stdout, "rows\n");
 
     host.write("journal", "volumes: ['./data:/data']", "name: second");
-    assert_contains(&host.compose("journal", "up -d --in_place", 1).stderr, &["-p blog down", "-p second"]);
-    let warned = host.run("compose -f journal/compose.yaml -p second up @ -d --in_place").expect(0);
-    assert_contains(&warned.stderr, &["the running stack blog writes"]);
+    let flag = format!("--accept=share:{}", host.path("journal/data").display());
+    let second = |line: &str| host.run(&format!("compose -f journal/compose.yaml -p second {line}"));
+    assert_contains(&host.compose("journal", "up -d --in_place", 1).stderr, &["-p blog stop", &flag]);
+    assert_contains(&second("up @ -d --in_place --force").expect(1).stderr, &[&flag]);
+
+    // Marathon refuses the commands that make no plan.
+    host.run("compose -p blog stop @").expect(0);
+    second("up @ -d --in_place").expect(0);
+    for line in ["compose -p blog start @", "compose -p blog restart @", "app scale /blog/db 1"] {
+        assert_contains(&host.run(line).expect(1).stderr, &["the stack second still writes", &flag]);
+    }
+
+    second(&format!("up @ -d {flag}")).expect(0);
+    host.run("compose -p blog start @").expect(0);
+    second("down @").expect(0);
+    second("up @ -d").expect(0);
+    assert!(!host.run("status @ --json").stdout.contains("host_path_shared"));
 }
 
 #[test]

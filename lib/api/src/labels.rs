@@ -41,6 +41,8 @@ pub const IN_PLACE_LABEL: &str = "tepui.in_place";
 pub const IN_PLACE_PREFIX: &str = "in_place:";
 /// The mount points of the host paths that belong to a Compose project, as a JSON array. The disk guard counts them.
 pub const PROJECT_PATHS_LABEL: &str = "tepui.project_paths";
+/// The host paths that a service may write together with another stack, as a JSON array.
+pub const SHARED_PATHS_LABEL: &str = "tepui.shared_paths";
 /// The mount points of the host paths that a launch never creates, as a JSON array.
 pub const EXISTING_PATHS_LABEL: &str = "tepui.existing_paths";
 /// The mount points of the host paths that get the image's files if they are empty, as a JSON array.

@@ -15,6 +15,7 @@ pub mod directory_id;
 mod error;
 pub mod explanation;
 pub mod fields;
+pub mod host_paths;
 mod ids;
 mod job_name;
 pub mod labels;

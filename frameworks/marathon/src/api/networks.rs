@@ -44,6 +44,10 @@ impl Api {
         loop {
             tries += 1;
             let change = self.make_change(request, &request.view(), make, &Planned::default()).await?;
+            // Not a part of the dry run of a stack, which also has the services that its command leaves alone.
+            if let Some(why) = request.view().find_second_writer(&change) {
+                return request.check_change(&change).and(Err(Refusal::rule("/container/volumes", why)));
+            }
             let id = change
                 .whole_group
                 .as_ref()

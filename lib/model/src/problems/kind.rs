@@ -87,6 +87,7 @@ kinds! {
     HostCutOff = "host_cut_off",
     HostNameShared = "host_name_shared",
     HostOomKill = "host_oom_kill",
+    HostPathShared = "host_path_shared",
     HostPathUnprotected = "host_path_unprotected",
     ImageBackupFailed = "image_backup_failed",
     ImageDiskLow = "image_disk_low",

@@ -11,6 +11,7 @@ mod pulls;
 mod queue;
 mod replicas;
 mod restored;
+mod shared_paths;
 mod silent_agents;
 mod spread;
 mod tasks;

@@ -12,8 +12,13 @@ use crate::logic::spec::Spec;
 
 impl View {
     pub fn problems(&self, now: Moment) -> Vec<Problem> {
-        let sources: &[fn(&View, Moment) -> Vec<Problem>] =
-            &[View::app_problems, View::restore_problems, View::host_path_problems, View::lost_file_problems];
+        let sources: &[fn(&View, Moment) -> Vec<Problem>] = &[
+            View::app_problems,
+            View::restore_problems,
+            View::host_path_problems,
+            View::shared_path_problems,
+            View::lost_file_problems,
+        ];
         sources.iter().flat_map(|source| source(self, now)).collect()
     }
 

@@ -40,7 +40,9 @@ use crate::logic::network::default_route::{Assignment, shadowing};
 use crate::logic::network::{addresses, firewall, networks, port_limits, ports, routes, separation, subnet};
 use crate::logic::placement::hosts::Hosts;
 use crate::logic::placement::{self, capacity, requirements};
-use crate::logic::volumes::{namesakes, renames, replica_volumes, schedules, succession, volume_owners};
+use crate::logic::volumes::{
+    namesakes, renames, replica_volumes, schedules, shared_paths, succession, volume_owners,
+};
 
 /// Makes the plan, and runs all checks on it.
 pub fn plan(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Findings)> {
@@ -67,8 +69,8 @@ pub fn plan(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Fi
 
     in_place::check(facts, source, &plan, &mut findings)?;
     in_place::check_docker(facts, &plan, &options)?;
-    renames::check_directory(facts, &plan, &options)?;
-    plan.remarks.extend(renames::describe_shared_paths(facts, &plan));
+    renames::check_directory(facts, &plan, &options, &mut findings)?;
+    shared_paths::check(&plan, snapshot, &mut findings);
     plan.remarks.extend(in_place::describe_copies(facts, &plan, &options));
     volume_owners::spare_foreign(facts, &mut plan.removal, &plan.stack)?;
     note_unlimited(&plan, &options, &mut findings);
@@ -246,6 +248,7 @@ fn draft(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Findi
 
     let skipped = source.project().map(|project| options.selection.skipped(project, &stack));
     let skipped = skipped.transpose()?.unwrap_or_default();
+    shared_paths::label(&mut stack, &mut settings, &options.accepted);
 
     let addresses = choose_addresses(facts, &mut stack, source, options, &mut findings)?;
     let mut assignment = Assignment::default();

@@ -5,5 +5,6 @@ pub mod records;
 pub mod renames;
 pub mod replica_volumes;
 pub mod schedules;
+pub mod shared_paths;
 pub mod succession;
 pub mod volume_owners;

@@ -10,11 +10,15 @@ use anyhow::anyhow;
 use api::definition::Definition;
 use api::labels::IN_PLACE_LABEL;
 use client::text::visible;
+use compose::Location;
 use compose::translate::ids;
 use model::stacks::{HostPath, MountPlace, StackRecord};
 
+use super::shared_paths;
 use crate::logic::files::in_place;
 use crate::logic::planner::facts::{Facts, Step};
+use crate::logic::planner::findings::Findings;
+use crate::logic::planner::losses::LossKind;
 use crate::logic::planner::options::Options;
 use crate::logic::planner::plan::Plan;
 
@@ -37,75 +41,49 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    /// Whether both stacks run a service of the same name or image on the files.
     fn is_same_service(&self) -> bool {
-        let [planned, other] = [self.new_use.definition, self.definition];
-        planned.id().rsplit('/').next() == other.id().rsplit('/').next()
-            || (!planned.image().is_empty() && planned.image() == other.image())
+        shared_paths::writer(self.new_use.definition).is_same_program(&shared_paths::writer(self.definition))
     }
 }
 
-/// Refuses to start on the files that the project still writes under another name: as a second writer, or on a copy of
-/// them. Other projects may share a path, and so may the stacks of one directory that are named with `-p`.
-pub fn check_directory(facts: &Facts, plan: &Plan, options: &Options) -> Step<()> {
-    if options.force {
-        return Ok(());
-    }
-
+/// Reports a start on the files that the project still writes under another name, or on a copy of them. The same
+/// program on the same path is a case of [`shared_paths`].
+pub fn check_directory(facts: &Facts, plan: &Plan, options: &Options, findings: &mut Findings) -> Step<()> {
     let name = &facts.name;
-    let uses = find_new_uses(facts, plan);
+    let mut uses = find_new_uses(facts, plan);
+    uses.retain(|new_use| !plan.settings.shared_paths.contains(&new_use.path));
     let (same, elsewhere): (Vec<_>, Vec<_>) =
         find_writers(facts, &uses).into_iter().partition(|writer| writer.former_directory.is_none());
-    let refuse = |writer: &Writer<'_>, under: &str, advice: &str| {
+    let mut report = |writer: &Writer<'_>, under: &str, advice: &str| {
         let NewUse { path, is_copy, .. } = writer.new_use;
         let risk = if *is_copy {
             format!("{name} would start on a copy that is outdated at once")
         } else {
             "two writers can corrupt its data".to_owned()
         };
-        let stack = writer.stack;
-        Err(anyhow!(visible(&format!("the stack {stack} still writes {path}{under}, and {risk}; {advice}")))
-            .into())
+        let text = format!("the stack {} still writes {path}{under}, and {risk}; {advice}", writer.stack);
+        findings.add_loss(LossKind::Share, path, Location::default().problem(text));
     };
 
     if let Some(writer @ Writer { stack, path, .. }) = find_moved(facts, &elsewhere)? {
         let advice = format!(
-            "run `tepui compose -p {stack} stop`, and then `tepui compose -p {stack} up -d --in_place --adopt` here, or give \
-             --force if these are other files"
+            "run `tepui compose -p {stack} stop`, and then `tepui compose -p {stack} up -d --in_place --adopt` here"
         );
-        return refuse(writer, &format!(" under its former name {path}"), &advice);
+        report(writer, &format!(" under its former name {path}"), &advice);
     }
 
     let old_place = facts.record.as_ref().and_then(|record| in_place::stored(&record.settings));
     let is_moving = old_place.is_some() && old_place != in_place::stored(&plan.settings);
-    for writer @ Writer { stack, .. } in &same {
-        let sharing = if is_moving {
-            "--force".to_owned()
-        } else if options.is_name_implied && is_former_name(facts, writer)? {
-            format!("`-p {name}`")
-        } else {
-            continue;
-        };
-        let advice = format!(
-            "to go on with {stack}, give `-p {stack}`. To replace it with {name}, first run `tepui compose -p {stack} down`; \
-             its named volumes don't follow. To run both, give {sharing}"
-        );
-        return refuse(writer, "", &advice);
+    for writer @ Writer { stack, new_use, .. } in &same {
+        if is_moving || (new_use.is_copy && options.is_name_implied && is_former_name(facts, writer)?) {
+            let advice = format!(
+                "to go on with {stack}, give `-p {stack}`. To replace it with {name}, first run `tepui compose -p {stack} \
+                 down`; its named volumes don't follow"
+            );
+            report(writer, "", &advice);
+        }
     }
     Ok(())
-}
-
-/// A line for each path that the plan starts to write, and that another stack writes too.
-pub fn describe_shared_paths(facts: &Facts, plan: &Plan) -> BTreeSet<String> {
-    let uses = find_new_uses(facts, plan);
-    let mut writers = find_writers(facts, &uses);
-    writers.retain(|writer| writer.former_directory.is_none() && !writer.new_use.is_copy);
-    let describe = |Writer { stack, path, .. }: &Writer<'_>| {
-        format!(
-            "warning: the running stack {stack} writes {path} too; two databases on one path corrupt its data"
-        )
-    };
-    writers.iter().map(describe).collect()
 }
 
 fn find_new_uses<'a>(facts: &Facts, plan: &'a Plan) -> Vec<NewUse<'a>> {

@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::fixtures;
-use crate::logic::planner::facts::Halt;
 
 /// A service that writes `./data` of a directory.
 fn writer(id: &str, directory: &str, host: &str) -> Value {
@@ -56,39 +55,34 @@ fn copying_plan() -> Plan {
     Plan { stack, ..Plan::default() }
 }
 
-/// The refusal, or else the warnings.
+/// The losses, one per line.
 fn outcome(facts: &Facts, plan: &Plan, is_name_implied: bool) -> String {
-    match check_directory(facts, plan, &Options { is_name_implied, ..Options::default() }) {
-        Ok(()) => describe_shared_paths(facts, plan).into_iter().collect(),
-        Err(Halt::Fail(error)) => error.to_string(),
-        Err(Halt::Ask(question)) => panic!("unexpected {question:?}"),
-    }
+    let options = Options { is_name_implied, force: true, ..Options::default() };
+    let mut findings = Findings::default();
+    check_directory(facts, plan, &options, &mut findings).unwrap();
+    findings.losses.iter().map(|loss| loss.problem.message.clone() + "\n").collect()
 }
 
 const REFUSAL: &str = "the stack old still writes /here/data";
-const WARNING: &str = "warning: the running stack old writes /here/data too";
 
 #[test]
-fn edited_name_is_refused_and_a_given_one_is_warned() {
+fn copy_is_refused_only_under_an_edited_name() {
     let mut facts = beside(writer("/old/db", "/here", "a1"), "/here");
-    for plan in [in_place_plan(), copying_plan()] {
-        let refusal = outcome(&facts, &plan, true);
-        assert!(refusal.starts_with(REFUSAL) && refusal.contains("-p old down`"), "{refusal}");
-    }
-    assert!(outcome(&facts, &in_place_plan(), false).starts_with(WARNING));
+    let refusal = outcome(&facts, &copying_plan(), true);
+    assert!(refusal.starts_with(REFUSAL) && refusal.contains("-p old down`"), "{refusal}");
     assert_eq!(outcome(&facts, &copying_plan(), false), "");
 
-    for (time, expected) in [(1.0, REFUSAL), (3.0, WARNING)] {
+    for (time, is_refused) in [(1.0, true), (3.0, false)] {
         facts.record = Some(view(&json!({"earlier_results": [{"time": time, "message": "deleted"}]})));
-        assert!(outcome(&facts, &in_place_plan(), true).starts_with(expected), "{time}");
+        assert_eq!(outcome(&facts, &copying_plan(), true).starts_with(REFUSAL), is_refused, "{time}");
     }
 }
 
 #[test]
-fn other_projects_and_services_may_share_a_path() {
+fn other_projects_and_services_may_copy_a_path() {
     for (id, directory) in [("/old/db", "/elsewhere"), ("/old/backup", "/here")] {
         let facts = beside(writer(id, "/here", "a1"), directory);
-        assert!(outcome(&facts, &in_place_plan(), true).starts_with(WARNING), "{id}");
+        assert_eq!(outcome(&facts, &copying_plan(), true), "", "{id}");
     }
 }
 
@@ -98,7 +92,9 @@ fn stopped_service_and_another_host_are_no_writers() {
     stopped["instances"] = 0.into();
     stopped["labels"][STOPPED_LABEL] = "1".into();
     for other in [stopped, writer("/old/db", "/here", "a2")] {
-        assert_eq!(outcome(&beside(other, "/here"), &in_place_plan(), true), "");
+        let mut facts = beside(other, "/here");
+        facts.record = Some(StackRecord { settings: in_place_at("/before"), ..StackRecord::default() });
+        assert_eq!(outcome(&facts, &in_place_plan(), true), "");
     }
 }
 
@@ -107,7 +103,7 @@ fn stack_does_not_move_onto_the_files_of_its_successor() {
     let mut facts = beside(writer("/old/db", "/here", "a1"), "/here");
     facts.record = Some(StackRecord { settings: in_place_at("/before"), ..StackRecord::default() });
     let refusal = outcome(&facts, &in_place_plan(), false);
-    assert!(refusal.starts_with(REFUSAL) && refusal.ends_with("--force"), "{refusal}");
+    assert!(refusal.starts_with(REFUSAL), "{refusal}");
 }
 
 #[test]
