@@ -7,6 +7,7 @@ pub mod networks;
 pub mod port_holders;
 pub mod port_limits;
 pub mod ports;
+pub mod real_ports;
 pub mod routes;
 pub mod separation;
 pub mod subnet;

@@ -28,6 +28,12 @@ impl Obstacle {
         let remedy = format!("remove it from {id}");
         Obstacle { cause: format!("is taken by {id}"), remedy: Some(remedy) }
     }
+
+    /// An app of the same stack that the files don't have, as after a rename.
+    pub fn leftover(id: &str) -> Obstacle {
+        let remedy = format!("deploy with --prune, or stop publishing it in {id}");
+        Obstacle { remedy: Some(remedy), ..Obstacle::app(id) }
+    }
 }
 
 /// The cluster's servers, as far as the command knows them.

@@ -1,23 +1,26 @@
 //! Finds substitutes for the published ports of a stack that are taken. A substitute is stored in its port mapping.
 //!
 //! Clients come to depend on a substitute, and the port's holder may be down only for a moment. So a running service
-//! returns to its port only on request, or when another service of its stack gives that up.
+//! returns to its port only on request, or when another service of its stack gives that up. Clients depend on a
+//! [real port](super::real_ports) as well, so a substitute for one that the stack has had is a loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::Count;
 use api::definition::{Definition, Port};
 use api::published::{self, PUBLISH_LABEL, Published, REQUESTED_LABEL};
-use compose::Project;
 use compose::stack::{Kind, Stack};
 use compose::translate::ids;
+use compose::{Problem, Project};
 use model::services::{PortReport, is_reserved_port};
 use security::access::Rule;
 
 use super::default_route::{self, Assignment};
 use super::port_holders::{Obstacle, Servers};
+use super::real_ports;
 use crate::logic::planner::facts::{Facts, Step};
 use crate::logic::planner::findings::Findings;
+use crate::logic::planner::losses::LossKind;
 use crate::logic::planner::options::Options;
 use crate::logic::planner::snapshot::{Deployed, Key, Snapshot};
 
@@ -138,6 +141,8 @@ struct Usage {
     servers: Servers,
     /// The ports of other apps, with their ids.
     others: Vec<(Published, String)>,
+    /// The ids of the stack's own apps among those.
+    leftovers: BTreeSet<String>,
     /// The ports of the apps that are replaced, which agents report as taken.
     held: Vec<Published>,
     /// The ports that agents were asked about, with a host that has each in use.
@@ -155,6 +160,9 @@ impl Usage {
                 usage.held.extend(ports);
             } else {
                 usage.others.extend(ports.map(|port| (port, key.id.clone())));
+                if app.owner() == Some(stack.name.as_str()) {
+                    usage.leftovers.insert(key.id.clone());
+                }
             }
         }
         usage
@@ -166,7 +174,11 @@ impl Usage {
             return Some(Obstacle::reserved());
         }
         if let Some((_, id)) = self.others.iter().chain(chosen).find(|(other, _)| other.overlaps(port)) {
-            return Some(Obstacle::app(id));
+            return Some(if self.leftovers.contains(id) {
+                Obstacle::leftover(id)
+            } else {
+                Obstacle::app(id)
+            });
         }
         let host = self.on_hosts.get(&wish.name(port))?.as_ref()?;
         (!self.held.iter().any(|held| held.overlaps(port))).then(|| self.servers.obstacle(port, host))
@@ -220,6 +232,7 @@ pub fn assign(
     facts: &Facts,
     stack: &mut Stack,
     project: Option<&Project>,
+    skipped: &BTreeSet<usize>,
     options: &Options,
     findings: &mut Findings,
 ) -> Step<Assignment> {
@@ -254,8 +267,11 @@ pub fn assign(
         moved.flat_map(|wish| wish.requested().map(|port| wish.name(port))).collect();
     let mut reports = facts.port_reports(|_| requested_names.clone())?;
     usage.learn(requested_names, reports);
+    let mut former_ports = real_ports::of_deployed(&stack.name, snapshot);
+    former_ports.extend(&options.settings.ports);
     usage.reclaim(&mut wishes, |wish| {
-        options.selection.recreates(&service_of(&wish.id))
+        (!wish.is_deployed && former_ports.contains(&wish.ports[0].requested))
+            || options.selection.recreates(&service_of(&wish.id))
             || snapshot.find(&stack.objects[wish.object]).is_some_and(Deployed::is_stopped)
     });
 
@@ -266,9 +282,23 @@ pub fn assign(
         usage.learn(port_names, reports);
     }
 
+    for wish in wishes.iter().filter(|wish| !wish.has_substitute()) {
+        former_ports.remove(&wish.ports[0].port);
+    }
     for wish in &wishes {
-        store(stack, wish, &service_of(&wish.id), findings);
-        pin_to_address(stack, wish, snapshot, reports, findings);
+        let requested = wish.ports[0].requested;
+        // What runs stays as it is, and so does a service that the command leaves out.
+        let is_new = !wish.is_deployed && !skipped.contains(&wish.object);
+        let is_lost = is_new && former_ports.contains(&requested);
+        store(stack, wish, &service_of(&wish.id), is_lost, findings);
+
+        if let Some(problem) = pin_to_address(stack, wish, snapshot, reports) {
+            if is_new {
+                findings.add_loss(LossKind::Port, requested.to_string(), problem);
+            } else {
+                findings.warnings.push(problem);
+            }
+        }
     }
     if let Some(claim) = &assignment.claim {
         claim.withhold_labels(stack);
@@ -279,22 +309,21 @@ pub fn assign(
 /// Gives the services of a release the ports that they have now, so that it can be compared with what runs.
 pub fn keep_deployed(stack: &mut Stack, snapshot: &Snapshot) {
     for wish in wishes(stack, snapshot) {
-        store(stack, &wish, "", &mut Findings::default());
+        store(stack, &wish, "", false, &mut Findings::default());
     }
     default_route::keep_deployed(stack, snapshot);
 }
 
-/// Pins a service to the one host that has the address of its port.
+/// Pins a service to the one host that has the address of its port. Returns why the port won't be published.
 fn pin_to_address(
     stack: &mut Stack,
     wish: &Wish,
     snapshot: &Snapshot,
     reports: &[(String, PortReport)],
-    findings: &mut Findings,
-) {
+) -> Option<Problem> {
     let app = &mut stack.objects[wish.object];
     let port = wish.ports[0];
-    let Some(address) = port.address.filter(|ip| !ip.is_loopback() && !ip.is_unspecified()) else { return };
+    let address = port.address.filter(|ip| !ip.is_loopback() && !ip.is_unspecified())?;
 
     let name = wish.name(port);
     let owners = reports.iter().filter(|(_, report)| report.local.contains(&name));
@@ -310,15 +339,15 @@ fn pin_to_address(
         (&[host], _) | ([], Some(host)) => host,
         ([], None) => {
             let why = "since no reachable agent has that address; correct it, and apply again";
-            return findings.warnings.push(problem(why));
+            return Some(problem(why));
         }
-        _ => return,
+        _ => return None,
     };
 
     if let Some(pinned_host) = app.definition.pinned_host() {
         if pinned_host != host {
             let why = format!("which is on {host}, since the service must run on {pinned_host}");
-            findings.warnings.push(problem(&why));
+            return Some(problem(&why));
         }
     } else if app.definition.count() != Count::All {
         let pin = ["hostname", "IS", host].map(str::to_owned);
@@ -327,10 +356,12 @@ fn pin_to_address(
             set.constraints.push(pin.to_vec());
         }
     }
+    None
 }
 
-/// Writes a substitute port into the labels of its mapping, and reports why the service has it.
-fn store(stack: &mut Stack, wish: &Wish, service: &str, findings: &mut Findings) {
+/// Writes a substitute port into the labels of its mapping, and reports why the service has it. With `is_lost`, the stack
+/// has had the real port.
+fn store(stack: &mut Stack, wish: &Wish, service: &str, is_lost: bool, findings: &mut Findings) {
     let recreate = default_route::recreate_command(stack, service);
     let app = &mut stack.objects[wish.object];
     let chosen = wish.ports[0];
@@ -361,6 +392,17 @@ fn store(stack: &mut Stack, wish: &Wish, service: &str, findings: &mut Findings)
         return findings.errors.push(
             app.location.problem(format!("{headline}, and no substitute is free; choose another port")),
         );
+    }
+    if is_lost {
+        let remedy = obstacle
+            .remedy
+            .as_ref()
+            .map(|remedy| format!(". To free the port, {remedy}"))
+            .unwrap_or_default();
+        let text = format!(
+            "{headline}, so its clients would no longer reach this stack, which would get {port}{remedy}"
+        );
+        return findings.add_loss(LossKind::Port, requested.to_string(), app.location.problem(text));
     }
     let has_tcp = wish.ports.iter().any(|published| !published.is_udp);
     if has_tcp && chosen.address.is_none() && default_route::has_label(&app.definition, requested) {
@@ -404,7 +446,7 @@ mod tests {
         let mut wishes = wishes(&stack, &snapshot);
         usage.reclaim(&mut wishes, |_| false);
         usage.choose(&mut wishes);
-        wishes.iter().for_each(|wish| store(&mut stack, wish, "web", &mut Findings::default()));
+        wishes.iter().for_each(|wish| store(&mut stack, wish, "web", false, &mut Findings::default()));
         stack.objects.remove(0).definition
     }
 
@@ -447,13 +489,7 @@ mod tests {
             if has_address {
                 report.local.extend(wish.names());
             }
-            pin_to_address(
-                &mut stack,
-                &wish,
-                &snapshot,
-                &[(host.to_owned(), report)],
-                &mut Findings::default(),
-            );
+            pin_to_address(&mut stack, &wish, &snapshot, &[(host.to_owned(), report)]);
             stack.objects.remove(0).definition
         };
         let first = pinned(json!([]), "a1", true);

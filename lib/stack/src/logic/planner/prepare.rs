@@ -37,7 +37,9 @@ use crate::logic::files::project_files::{self, Directory};
 use crate::logic::files::{in_place, outdated_secrets, secrets};
 use crate::logic::images::{pull_secret, separate_jobs};
 use crate::logic::network::default_route::{Assignment, shadowing};
-use crate::logic::network::{addresses, firewall, networks, port_limits, ports, routes, separation, subnet};
+use crate::logic::network::{
+    addresses, firewall, networks, port_limits, ports, real_ports, routes, separation, subnet,
+};
 use crate::logic::placement::hosts::Hosts;
 use crate::logic::placement::{self, capacity, requirements};
 use crate::logic::volumes::{
@@ -253,7 +255,8 @@ fn draft(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Findi
     let addresses = choose_addresses(facts, &mut stack, source, options, &mut findings)?;
     let mut assignment = Assignment::default();
     if source.is_compose() {
-        assignment = ports::assign(facts, &mut stack, source.project(), options, &mut findings)?;
+        assignment = ports::assign(facts, &mut stack, source.project(), &skipped, options, &mut findings)?;
+        real_ports::remember(&mut settings, &stack, snapshot, &skipped, !disabled.is_empty());
         firewall::check(facts, &stack, &mut findings)?;
         requirements::check_agents(&stack, agents, !facts.is_joined, &mut findings);
     }
