@@ -6,6 +6,8 @@ pub mod dry_run;
 pub mod facts;
 pub mod findings;
 pub mod job_order;
+#[cfg(test)]
+mod loss_tests;
 pub mod losses;
 pub mod options;
 pub mod plan;

@@ -13,7 +13,7 @@ use super::findings::Findings;
 use super::options::Options;
 use super::plan::Plan;
 use super::prepare;
-use super::probes::{Addresses, Probe};
+use super::probes::{Addresses, Ingress, Probe};
 use super::snapshot::{Deployed, Key};
 use super::source::Source;
 use crate::fixtures;
@@ -23,8 +23,8 @@ const SHOP: &str =
     "services:\n  db: {image: 'db:1', volumes: ['data:/data']}\n  web: {image: 'web:1'}\nvolumes: {data: {}}";
 
 /// Answers the planner's questions, and notes their kinds.
-struct Cluster {
-    facts: Facts,
+pub(super) struct Cluster {
+    pub(super) facts: Facts,
     asked: Vec<&'static str>,
     registry: Resolution,
     marathon: fn(&DryRun) -> Result<Replies, DiskFull>,
@@ -36,7 +36,7 @@ fn find_no_changes(run: &DryRun) -> Result<Replies, DiskFull> {
 }
 
 impl Cluster {
-    fn new() -> Cluster {
+    pub(super) fn new() -> Cluster {
         let mut facts = Facts {
             name: "shop".to_owned(),
             has_agents: true,
@@ -52,7 +52,7 @@ impl Cluster {
     }
 
     /// A cluster that has carried out the plan of this project.
-    fn running(yaml: &str) -> Cluster {
+    pub(super) fn running(yaml: &str) -> Cluster {
         let (plan, _) = Cluster::new().plan(yaml, &Options::default()).unwrap();
         let mut cluster = Cluster::new();
         cluster.facts.record = Some(StackRecord { settings: plan.settings, ..StackRecord::default() });
@@ -69,7 +69,7 @@ impl Cluster {
         cluster
     }
 
-    fn plan(&mut self, yaml: &str, options: &Options) -> anyhow::Result<(Plan, Findings)> {
+    pub(super) fn plan(&mut self, yaml: &str, options: &Options) -> anyhow::Result<(Plan, Findings)> {
         let directory = tempfile::tempdir().unwrap();
         std::fs::write(directory.path().join("compose.yaml"), yaml).unwrap();
         let files = compose::Options {
@@ -127,6 +127,8 @@ impl Cluster {
                     Probe::Addresses => {
                         probes.addresses = Some(Addresses { vip_range: String::new(), agents: Vec::new() });
                     }
+                    Probe::Ingress => probes.ingress = Some(Ingress::Known(Default::default())),
+                    Probe::Ports(question) => probes.ports.insert(question, Vec::new()),
                     Probe::Apps => probes.apps = Some(Vec::new()),
                     Probe::Capacity(_) => probes.capacity = Some(Default::default()),
                     other => panic!("unexpected {other:?}"),
@@ -138,7 +140,7 @@ impl Cluster {
     }
 }
 
-fn errors(findings: &Findings) -> String {
+pub(super) fn errors(findings: &Findings) -> String {
     findings.errors.iter().map(|error| format!("{error}\n")).collect()
 }
 
