@@ -232,6 +232,36 @@ fn a_server_outlives_its_removed_agent_which_returns_once_for_a_new_token() {
     retry(&host, "grep 'without its agent: it was removed' restarted.log && tepui app list");
 }
 
+#[test]
+#[ignore = "needs root"]
+fn a_restore_fences_only_a_server_that_was_off() {
+    let site = Site::new();
+    let mut production = site.host(1);
+    site.user.run(&start_first_server(&mut production, &daemon("tepui server")).login);
+    site.wait_for("tepui app list && tepui job list", |output| output.code == 0);
+    site.back_up();
+
+    let mut spare = site.host(2);
+    let files = site.user.path("");
+    let restore =
+        format!("tepui restore {0}/cluster.backup --passphrase_file={0}/passphrase", files.display());
+    assert_fails(&spare, &restore, "give --rehearsal");
+    spare.run("test ! -e /var/lib/tepui/server/cluster.json");
+
+    spare.run(&format!("{restore} --force"));
+    stop(&production);
+    production.start(&daemon("tepui server"));
+    spare.start(&daemon("tepui server"));
+    retry(&spare, "tepui status | grep 'from before the restore'");
+    retry(&production, "tepui status | grep 'a restored copy'");
+
+    stop(&production);
+    stop(&spare);
+    spare.run(&format!("{restore} --replace"));
+    spare.start(&daemon("tepui server"));
+    production.try_run("tepui server").expect(3);
+}
+
 mod system {
     use super::*;
 

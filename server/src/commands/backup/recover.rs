@@ -5,7 +5,6 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
-use background::JoinSet;
 use clap::{ArgMatches, Command};
 use cluster::{ClusterError, HostKind, HostOptions, Layout, Membership, Storage};
 use command_line::flags::{FlagSet, JsonFlag};
@@ -96,14 +95,7 @@ async fn require_stopped(member: &Membership) -> anyhow::Result<()> {
         !stopped::is_running(member).await,
         "this server is running; stop it first. Its tasks keep running"
     );
-    let mut probes = JoinSet::new();
-    for address in member.view.addresses() {
-        let member = member.clone();
-        probes.spawn(
-            async move { stopped::has_server_at(&member, address).await.then(|| address.to_string()) },
-        );
-    }
-    let running: Vec<String> = probes.join_all().await.into_iter().flatten().collect();
+    let running = stopped::servers_at(member, member.view.addresses()).await;
     ensure!(
         running.is_empty(),
         "other servers are running ({}); start this one to restore their majority, or stop them first",

@@ -1,11 +1,12 @@
-//! `tepui restore`: turns a backup into the work directory of a cluster's only server. It contacts no host of the cluster.
+//! `tepui restore`: turns a backup into the work directory of a cluster's only server. It changes no other host.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, anyhow, ensure};
 use clap::{ArgMatches, Command};
-use cluster::{AGENT_DIR, HostOptions, KeyFile, Layout, Membership, Rehearsal, SERVER_DIR};
+use cluster::{AGENT_DIR, HostOptions, KeyFile, Keys, Layout, Membership, Rehearsal, SERVER_DIR};
 use command_line::flags::{FlagSet, JsonFlag};
 use command_line::invocation::{CommandError, CommandResult, Invocation, failed, run_async, usage};
 use command_line::local_server::server_dir;
@@ -22,6 +23,7 @@ use serde_json::json;
 use super::rehearsal;
 use super::snapshot::Snapshot;
 use super::staging::{Staging, link_agent};
+use super::stopped;
 use super::target::Choice;
 use crate::commands::server::Component;
 
@@ -47,6 +49,8 @@ model::flags! {
         ip: Option<IpAddr>,
         /// Replace the state of the stopped server in --work_dir. That state is set aside, and volumes stay in place.
         replace: bool,
+        /// Restore although a server of the cluster still answers. Both then run, until you stop one.
+        force: bool,
         /// Only verify the file and the passphrase, and show what the backup contains.
         dry_run: bool,
         json: JsonFlag,
@@ -82,6 +86,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let dry_run = restore_flags.dry_run.get()?;
     let may_replace = restore_flags.replace.get()?;
+    let is_forced = restore_flags.force.get()?;
     let layout = Layout::new(restore_flags.work_dir.path().unwrap_or_else(server_dir));
     let host = HostOptions { ip: restore_flags.ip.get()?, ..HostOptions::default() };
     let path = file_of(matches);
@@ -122,6 +127,9 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
              the volumes. If the state is intact and only other servers are lost, run `tepui recover` instead",
             layout.root().display()
         );
+        if goal.rehearsal.is_none() && !is_forced {
+            refuse_running_cluster(&snapshot.keys, &cluster_store).await?;
+        }
 
         // Record this backup in the restored state, which was read before the backup existed.
         cluster::record_own_backup(&mut cluster_store.records, snapshot.millis.unsigned_abs() / 1000);
@@ -140,6 +148,23 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         };
         Ok(print::result(as_json, &json, &format!("restored {summary}\n{steps}"))?)
     })
+}
+
+/// Fails if a server that the backup knows still answers, since the restored one would be a second cluster beside it.
+async fn refuse_running_cluster(keys: &Keys, cluster_store: &StoreContents) -> anyhow::Result<()> {
+    let view = cluster::stored_view(&cluster_store.records).context("the backup has no list of servers")?;
+    let addresses = [view.addresses(), view.former_servers].concat();
+    let fingerprint = authority::fingerprints(keys.get(KeyFile::CaCertificate)).into_iter().next();
+    let port = view.settings.ports.cluster;
+
+    let running = stopped::answering_servers(addresses, port, &fingerprint.unwrap_or_default()).await;
+    ensure!(
+        running.is_empty(),
+        "the cluster still runs on {}; nothing was changed. To test the backup beside it, give --rehearsal. To replace \
+         it, stop its servers first, or give --force",
+        running.join(", ")
+    );
+    Ok(())
 }
 
 fn read_goal<'a>(flags: &RestoreFlags, target: Option<&'a Target>) -> Result<Goal<'a>, CommandError> {
@@ -220,6 +245,10 @@ pub(super) async fn restore(
     goal: Goal<'_>,
 ) -> anyhow::Result<Membership> {
     let staging = Staging::begin(layout).await?;
+
+    // Former servers compare their downtimes with the second of the restore, so that second must begin while this runs.
+    let into_second = Duration::from_nanos(UNIX_EPOCH.elapsed().unwrap_or_default().subsec_nanos().into());
+    tokio::time::sleep(Duration::from_secs(1).saturating_sub(into_second)).await;
 
     // A host with several addresses keeps the one that its agents know.
     let known_address = Membership::read(layout).ok().flatten().map(|member| member.address);

@@ -1,12 +1,13 @@
 //! Reads the state of a stopped server, for `tepui backup` and `tepui recover`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use authority::client::Servers;
+use background::JoinSet;
 use clap::ArgMatches;
 use cluster::{ClusterError, Ensemble, KeyFile, Keys, Layout, Membership, Storage};
 use command_line::cluster_api::ClusterApiFlags;
@@ -66,19 +67,32 @@ fn read_if_stopped(flags: &Flags) -> Result<Option<Vec<u8>>, CommandError> {
     }))
 }
 
-/// Whether a server of this cluster answers at an address.
-pub(super) async fn has_server_at(member: &Membership, address: IpAddr) -> bool {
-    let mut server =
-        Servers::of_cluster(vec![authority::host_port(address, member.view.settings.ports.cluster)]);
-    let fetched = server.fetch_ca(&member.fingerprint().unwrap_or_default()).await;
-    // An error about the clock also means that the server has answered.
-    matches!(fetched, Ok(_) | Err(ClusterError::Clock { .. }))
+/// The addresses at which a server with this CA answers. Each has a few seconds, in parallel.
+pub(super) async fn answering_servers(addresses: Vec<IpAddr>, port: u16, fingerprint: &str) -> Vec<String> {
+    let mut probes = JoinSet::new();
+    for address in addresses {
+        let fingerprint = fingerprint.to_owned();
+        probes.spawn(async move {
+            let fetched =
+                Servers::of_cluster(vec![authority::host_port(address, port)]).fetch_ca(&fingerprint).await;
+            // An error about the clock also means that the server has answered.
+            matches!(fetched, Ok(_) | Err(ClusterError::Clock { .. })).then_some(address)
+        });
+    }
+    let answering: BTreeSet<IpAddr> = probes.join_all().await.into_iter().flatten().collect();
+    answering.iter().map(ToString::to_string).collect()
+}
+
+/// Those of these addresses at which a server of a member's cluster answers.
+pub(super) async fn servers_at(member: &Membership, addresses: Vec<IpAddr>) -> Vec<String> {
+    let fingerprint = member.fingerprint().unwrap_or_default();
+    answering_servers(addresses, member.view.settings.ports.cluster, &fingerprint).await
 }
 
 /// Whether this server runs. Checks both the lock and the port: older versions hold no lock, and a server that has lost its
 /// address doesn't answer.
 pub(super) async fn is_running(member: &Membership) -> bool {
-    is_serving(&member.layout) || has_server_at(member, member.address).await
+    is_serving(&member.layout) || !servers_at(member, vec![member.address]).await.is_empty()
 }
 
 /// Takes a snapshot of a stopped server: from its embedded stores, an external ZooKeeper, or its own ZooKeeper's data.

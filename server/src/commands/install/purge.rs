@@ -11,8 +11,7 @@ const SERVER_ENTRIES: &str = "ensemble gateway keys pushed-images reserve stores
 const AGENT_ENTRIES: &str = "audit.log* containers fetcher gpus images provisioner slaves volumes meta";
 /// The same in a work directory of Mesos, whose checkpoints, sandboxes and volumes stay.
 const SHARED_AGENT_ENTRIES: &str = "audit.log* fetcher gpus images";
-const MEMBER_ENTRIES: &str =
-    "wireguard executors.key fenced former-* host.json machine.json new-token tls cluster.json";
+const MEMBER_ENTRIES: &str = "wireguard downtimes.json executors.key fenced former-* host.json machine.json new-token tls cluster.json";
 /// The entries of a runtime directory by which a repeated `uninstall` finds the cgroups.
 pub(super) const CGROUP_ENTRIES: &str = "cgroups_roots work_dir";
 pub(super) const RUNTIME_DIR_ENTRIES: &str = "client_containers containers dns_forwarder.log* host_check* isolation named_networks networks ports resolver.log service_instances";

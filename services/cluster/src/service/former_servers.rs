@@ -1,11 +1,11 @@
 //! Fences the servers that a restore has replaced. They would take users' writes and serve stale routes.
 //!
-//! Only a server that was started after the restore stops. One that has been running all along may be the production
-//! cluster beside a trial restore, so it is reported instead.
+//! Only a server that was off at the time of the restore stops. One that was running may be the production cluster beside
+//! a trial restore, so each side reports the other instead.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::extract::State;
 use background::JoinSet;
@@ -23,6 +23,8 @@ use crate::messages::FENCE_PATH;
 use crate::{ApiError, ClusterError, ClusterView, host_port};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a restored server is reported after its last call.
+const REPORT_TIME: Duration = Duration::from_secs(10);
 
 /// Fences or reports former servers, until this server is fenced itself.
 pub(super) async fn watch(handle: Handle) -> ClusterError {
@@ -42,19 +44,35 @@ pub(super) async fn watch(handle: Handle) -> ClusterError {
                 watched.extend(former.peers);
             }
         }
-        serving::problems::set("former servers", running.into_iter().map(problem));
+
+        handle.0.restored_servers.send_modify(|calls| calls.retain(|_, time| time.elapsed() < REPORT_TIME));
+        let restored: Vec<IpAddr> = handle.0.restored_servers.borrow().keys().copied().collect();
+        let problems =
+            running.into_iter().map(former_problem).chain(restored.into_iter().map(restored_problem));
+        serving::problems::set("former servers", problems);
         if tokio::time::timeout(POLL_INTERVAL, handle.0.fenced.notified()).await.is_ok() {
             return ClusterError::ServerRemoved(handle.layout().root().to_owned());
         }
     }
 }
 
-fn problem(address: IpAddr) -> Problem {
+fn former_problem(address: IpAddr) -> Problem {
     Problem::critical(
         ProblemKind::FormerServer,
         Subject::new("server", address),
         "it still runs with the state from before the restore, so changes that are made there get lost",
-        "stop it, or restart it with --join and a new token from `tepui token create server`",
+        "stop it, or restart it with --join and a new token from `tepui token create server`; if the restore was a trial, \
+         stop the restored server instead",
+    )
+}
+
+fn restored_problem(address: IpAddr) -> Problem {
+    Problem::critical(
+        ProblemKind::FormerServer,
+        Subject::new("server", address),
+        "it runs a restored copy of this cluster, with the same keys and backup target",
+        "if that is a trial, stop it, and use `tepui restore --rehearsal`; if it replaces this cluster, stop this cluster's \
+         servers",
     )
 }
 
@@ -87,15 +105,18 @@ pub(super) async fn fence(
         return Err(ErrorResponse::new(StatusCode::FORBIDDEN, "Only servers may make this call").into());
     }
     let view = handle.0.view.current();
-    // A restore sets the generation to its time. Only one that happened before this server's start stops it.
-    let is_replaced =
-        restored.id == view.id && (view.generation + 1..=handle.0.started).contains(&restored.generation);
+    let is_restored_copy = restored.id == view.id && restored.generation > view.generation;
+    // A restore sets the generation to its time.
+    let is_replaced = is_restored_copy && handle.0.downtimes.was_off_at(restored.generation);
     audit::set_is_change(is_replaced);
     if is_replaced {
         tracing::error!(servers = ?restored.addresses(), "the cluster was restored on another host; if that was a trial, stop it and run `tepui recover` here");
         let marked = mark_fenced(handle.layout());
         handle.0.fenced.notify_one();
         marked?;
+    } else if is_restored_copy {
+        let calls = restored.addresses().into_iter().map(|address| (address, Instant::now()));
+        handle.0.restored_servers.send_modify(|known| known.extend(calls));
     }
     Ok(Json(is_replaced))
 }

@@ -1,8 +1,9 @@
 //! The operations of the cluster service, on any server. Decisions go to the leader, in this process or by HTTPS.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use authority::acme::{AcmeCall, AcmeReply};
 use background::JoinSet;
@@ -17,6 +18,7 @@ use serde_json::Value;
 use serving::ErrorResponse;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::downtimes::Downtimes;
 use super::holder_probe::AwaitedPoll;
 use crate::host::{CachedView, exchange, json_request};
 use crate::logic::Call;
@@ -58,8 +60,9 @@ pub(super) struct Shared {
     pub(super) other_leader: watch::Sender<Option<IpAddr>>,
     /// The revoked keys; none until the leader has sent them.
     pub(super) revoked: watch::Sender<Option<Arc<Vec<String>>>>,
-    /// Unix time of this server's start.
-    pub(super) started: u64,
+    pub(super) downtimes: Downtimes,
+    /// The servers of restored copies of this cluster that run beside it, and when each has last called.
+    pub(super) restored_servers: watch::Sender<BTreeMap<IpAddr, Instant>>,
     /// Notified when a restored cluster has replaced this server.
     pub(super) fenced: tokio::sync::Notify,
     /// A change ends all long polls for the view.
@@ -77,7 +80,8 @@ impl Shared {
             leading: watch::Sender::new(None),
             other_leader: watch::Sender::new(embedded.filter(|server| *server != member.address)),
             revoked: watch::Sender::new(None),
-            started: authority::now(),
+            downtimes: Downtimes::record_start(member.layout.root(), authority::now()),
+            restored_servers: watch::Sender::default(),
             fenced: tokio::sync::Notify::new(),
             awaited_polls: watch::Sender::new(Vec::new()),
             client: member.client()?,

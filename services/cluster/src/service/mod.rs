@@ -12,6 +12,7 @@ mod audit_api;
 mod audit_search;
 mod backend;
 mod download;
+mod downtimes;
 mod encryption_api;
 mod former_servers;
 mod handle;
@@ -91,6 +92,7 @@ impl Service {
 
         let mut upkeep = JoinSet::new();
         upkeep.spawn(upkeep::follow_peers(handle.clone()));
+        upkeep.spawn(downtimes::keep_renewing(handle.clone()));
         upkeep.spawn(former_servers::watch(handle.clone()));
         upkeep.spawn(upkeep::follow_revocations(handle.clone()));
         upkeep.spawn(stored_grants::save_changes(handle.clone()));
@@ -134,6 +136,7 @@ impl Service {
 
     pub async fn stop(mut self) {
         self.upkeep.shutdown().await;
+        self.handle.0.downtimes.renew().await;
         token_uses::save(&self.handle).await;
         self.stop_backend.send_replace(true);
         self.backend.join_next().await;
