@@ -123,8 +123,7 @@ pub struct LargeDirectory {
 /// The repository in the name of a [`LargeDirectory`]'s image; `None` for any other text.
 pub fn packed_repository(image: &str) -> Option<&str> {
     let (repository, _) = image.strip_prefix(model::cluster_images::HOST)?.split_once([':', '@'])?;
-    // Such repositories end with `_files`, optionally followed by a number.
-    repository.trim_end_matches(|c: char| c.is_ascii_digit()).ends_with("_files").then_some(repository)
+    model::cluster_images::is_repository_of_mount(repository).then_some(repository)
 }
 
 /// Whether the name of an image has this repository.

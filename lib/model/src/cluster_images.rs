@@ -79,6 +79,11 @@ impl Repository {
         format!("/{}", self.0.split_once('/').unwrap_or_default().0)
     }
 
+    /// Whether its images are mounted directories of a project, which only editors may read.
+    pub fn has_project_files(&self) -> bool {
+        is_repository_of_mount(&self.0)
+    }
+
     /// Checks that a workload with this path may use its images, by the same rule as for secrets.
     pub fn check_use(&self, workload: &str) -> Result<(), InvalidInput> {
         let directory = self.directory();
@@ -88,6 +93,11 @@ impl Repository {
         let workload = workload.escape_debug();
         Err(format!("the image {HOST}/{self} is for {directory} and all below it, not for {workload}").into())
     }
+}
+
+/// Whether a repository is named like those of mounted directories: it ends with `_files`, and optionally a number.
+pub fn is_repository_of_mount(repository: &str) -> bool {
+    repository.trim_end_matches(|c: char| c.is_ascii_digit()).ends_with("_files")
 }
 
 /// The repository of a name at [`HOST`], and its digest or else its tag.

@@ -1,5 +1,6 @@
 //! The OCI distribution API: ping, blobs, uploads, manifests and tags. Pushing needs the role `edit` at a repository's
-//! directory, and downloading `view`. Agents may download everything, and check the path of each workload themselves.
+//! directory. Downloading needs `view`, or `edit` for a project's mounted files. Agents may download everything, and check
+//! the path of each workload themselves.
 
 use std::sync::Arc;
 
@@ -52,6 +53,10 @@ async fn of_user(
     let call = Call::parse(registry, head)?;
     let is_read = call.head.method.is_safe() && call.kind != Kind::Upload;
     let (action, attempt) = match call.kind {
+        // A blob is served only for a repository that lists it, so no other name leads to these files.
+        Kind::Blob | Kind::Manifest if is_read && call.repository.has_project_files() => {
+            (Action::EditApp, "read these mounted files")
+        }
         _ if is_read => (Action::ViewApp, "read this image"),
         Kind::Manifest if call.head.method == http::Method::DELETE => (Action::EditApp, "delete this image"),
         _ => (Action::EditApp, "push this image"),

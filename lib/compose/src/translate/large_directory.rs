@@ -77,7 +77,7 @@ pub(super) fn is_possible(service: &Service<'_>, payload: Payload<'_>) -> bool {
         && top_of(payload).is_some()
 }
 
-/// The relative paths of the files that stay in the secret store, since viewers may download an image.
+/// The relative paths of the files that stay in the secret store, since images are not encrypted.
 pub(super) fn secrets_in(service: &Service<'_>, source: &Path) -> BTreeSet<PathBuf> {
     let project = service.context.project;
     let mut env_files = env_paths_in(source);

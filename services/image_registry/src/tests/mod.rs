@@ -14,6 +14,7 @@ use super::*;
 mod catch_up;
 mod compression;
 mod history;
+mod viewers;
 
 #[derive(Default)]
 struct Surroundings {
@@ -21,6 +22,7 @@ struct Surroundings {
     client: HttpClient,
     uses: Mutex<Option<Uses>>,
     team_deleted_at: Mutex<i64>,
+    policy: Mutex<Option<AccessPolicy>>,
 }
 
 impl Cluster for Surroundings {
@@ -33,7 +35,7 @@ impl Cluster for Surroundings {
     }
 
     fn policy(&self) -> Option<AccessPolicy> {
-        None
+        lock(&self.policy).clone()
     }
 
     fn team_deleted_at(&self, _: &str) -> Option<i64> {
