@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use model::masking::{mask_executor, mask_task_info};
 use model::resources::resources_of_operation;
 use model::{ContainerId, ExecutorId, FrameworkId, Resource, Role, Timestamp};
 use security::access::{
@@ -72,8 +73,8 @@ impl Framework {
         if paths.is_empty() { vec![Path::root()] } else { paths.into_iter().collect() }
     }
 
-    /// A copy of the framework with only the executors and roles that a client may see. None if no executor is left,
-    /// unless the client may view the root path.
+    /// A copy of the framework with only the executors and roles that a client may see, and with masks in those that it
+    /// may not edit. None if no executor is left, unless the client may view the root path.
     fn visible_to(&self, rights: &Rights, action: Action) -> Option<Framework> {
         let is_shown = |executor: &Executor| {
             self.objects_of(executor, None).iter().all(|object| rights.may(action, object))
@@ -81,6 +82,7 @@ impl Framework {
         let mut row = self.clone();
         row.executors.retain(|_, executor| is_shown(executor));
         row.completed.retain(|executor| is_shown(executor));
+        row.mask(rights);
         let is_granted = |path: Path| rights.may(Action::ViewApp, &Object::at(path));
         let info = Arc::make_mut(&mut row.info);
         let is_role_shown = |role: &str| role == "*" || is_granted(Path::of(role));
@@ -88,6 +90,35 @@ impl Framework {
         info.role.take_if(|role| !is_role_shown(role));
         info.offer_filters.retain(|role, _| is_role_shown(role));
         (is_granted(Path::root()) || !row.executors.is_empty() || !row.completed.is_empty()).then_some(row)
+    }
+
+    /// Masks the tasks and executors that a client may not edit.
+    fn mask(&mut self, rights: &Rights) {
+        if rights.may_all(&[Action::EditApp]) {
+            return;
+        }
+        let original = self.clone();
+        let may_edit = |path: Path| rights.may(Action::EditApp, &Object::at(path));
+        let mask_task = |task: &mut Arc<Task>| {
+            if !may_edit(task.object(&original.info).path) {
+                mask_task_info(Arc::make_mut(&mut Arc::make_mut(task).info));
+            }
+        };
+
+        self.tasks.values_mut().for_each(mask_task);
+        for executor in self.executors.values_mut().chain(&mut self.completed) {
+            if original.paths_of(executor).into_iter().all(may_edit) {
+                continue;
+            }
+            let executor = Arc::make_mut(executor);
+            executor.completed.iter_mut().for_each(mask_task);
+            match &mut executor.kind {
+                ExecutorKind::Command(task) => mask_task_info(Arc::make_mut(task)),
+                ExecutorKind::Custom(info) | ExecutorKind::Default(info) => {
+                    mask_executor(Arc::make_mut(info));
+                }
+            }
+        }
     }
 
     /// Removes the tasks that a client may not see.
@@ -244,11 +275,11 @@ impl View {
         ContainerOwner::Unknown
     }
 
-    /// The view with the frameworks, executors and tasks that a client may see; none if it sees all of them.
+    /// The view with the frameworks, executors and tasks that a client may see; none if it may edit all of them.
     pub fn visible_to(&self, rights: &Rights) -> Option<View> {
         if rights.may_all(&[Action::ViewFramework, Action::ViewExecutor, Action::ViewTask, Action::ViewRole])
         {
-            return None;
+            return self.with_masks(rights);
         }
         let mut view = self.with_frameworks(|framework| {
             let user = Object::user(&framework.info.user, Path::root()).name;
@@ -284,10 +315,10 @@ impl View {
         self.pending_operations.retain(shows_operation);
     }
 
-    /// The view with the containers that a client may see; none if it sees all of them.
+    /// The view with the containers that a client may see; none if it may edit all of them.
     pub fn containers_visible_to(&self, rights: &Rights) -> Option<View> {
         if rights.may_all(&[Action::ViewContainer, Action::ViewStandalone]) {
-            return None;
+            return self.with_masks(rights);
         }
         let mut view = self.with_frameworks(|framework| framework.visible_to(rights, Action::ViewContainer));
         let visible_roots: BTreeSet<ContainerId> =
@@ -298,6 +329,18 @@ impl View {
             root => visible_roots.contains(&root.id),
         });
         Some(view)
+    }
+
+    /// The whole view with masks in what a client may not edit; none if it may edit everything.
+    fn with_masks(&self, rights: &Rights) -> Option<View> {
+        if rights.may_all(&[Action::EditApp]) {
+            return None;
+        }
+        Some(self.with_frameworks(|framework| {
+            let mut row = framework.clone();
+            row.mask(rights);
+            Some(row)
+        }))
     }
 
     /// A copy of the view in which `filter` has replaced or removed each current and completed framework.

@@ -1,32 +1,18 @@
 //! Decides which values of a definition look like passwords, so that commands and console can leave them out.
 //!
-//! This keeps passwords off screens and out of build logs. It is not access control: the APIs return every value.
+//! This keeps passwords off screens and out of build logs. What the APIs hide from viewers is in [`model::masking`].
 
+use model::masking::{MIN_PASSWORD_LENGTH, has_url_credentials};
 use model::overview::FieldChange;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// The text in place of a masked value.
-pub const MASK: &str = "(not shown)";
-
-/// Values of variables are masked if their names contain one of these words.
-const SECRET_WORDS: [&str; 9] =
-    ["PASS", "_PW", "SECRET", "TOKEN", "KEY", "CREDENTIAL", "AUTH", "SALT", "DSN"];
-/// Minimum length of a password that is also searched for in other fields. Shorter ones would match by chance.
-const MIN_PASSWORD_LENGTH: usize = 4;
-
-/// Whether the name of a variable suggests that its value is a secret.
-pub fn is_secret(variable: &str) -> bool {
-    let variable = variable.to_ascii_uppercase();
-    SECRET_WORDS.iter().any(|word| variable.contains(word))
-}
+pub use model::masking::{MASK, is_secret};
 
 /// Whether a value contains a URL with credentials, such as `postgres://user:password@host/path`.
 pub fn has_credentials(value: &Value) -> bool {
     // The JSON text is searched, so that URLs in lists and objects are found too.
-    let text = value.to_string();
-    let mut hosts = text.split("://").skip(1).filter_map(|rest| rest.split(['/', '?', '#', ' ', '"']).next());
-    hosts.any(|host| host.contains('@'))
+    has_url_credentials(&value.to_string())
 }
 
 fn has_password_option(value: &Value) -> bool {

@@ -25,6 +25,7 @@ pub mod image_pull;
 pub mod limits;
 pub mod listeners;
 pub mod log_search;
+pub mod masking;
 pub mod mount_targets;
 pub mod named_volumes;
 pub mod networks;

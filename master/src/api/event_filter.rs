@@ -1,9 +1,10 @@
-//! Filters the operator event stream of a client that may not see everything.
+//! Filters the operator event stream of a client that may not see or edit everything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::FrameworkId;
+use model::masking::mask_task;
 use security::access::Rights;
 use wire::v1::master::Event;
 use wire::v1::master::response::get_frameworks;
@@ -38,6 +39,35 @@ impl EventFilter {
     pub fn apply(&mut self, event: &OperatorEvent, unfiltered: impl FnOnce() -> Event) -> Vec<Event> {
         let rights = self.rights.clone();
         let visible = Visibility(&rights);
+        let mut messages =
+            if visible.is_complete() { vec![unfiltered()] } else { self.select(event, visible, unfiltered) };
+
+        match event {
+            OperatorEvent::FrameworkAdded(row) | OperatorEvent::FrameworkUpdated(row) => {
+                self.frameworks.insert(row.id.clone(), row.clone());
+            }
+            OperatorEvent::FrameworkRemoved(row) => {
+                self.frameworks.remove(&row.id);
+            }
+            OperatorEvent::TaskAdded(task) | OperatorEvent::EndpointChanged(task, ..)
+                if !self.frameworks.get(&task.framework).is_some_and(|row| visible.may_edit(row, task)) =>
+            {
+                for added in messages.iter_mut().filter_map(|message| message.task_added.as_mut()) {
+                    mask_task(&mut added.task);
+                }
+            }
+            _ => {}
+        }
+        messages
+    }
+
+    /// The messages about what the client may see of an event.
+    fn select(
+        &mut self,
+        event: &OperatorEvent,
+        visible: Visibility<'_>,
+        unfiltered: impl FnOnce() -> Event,
+    ) -> Vec<Event> {
         match event {
             OperatorEvent::Subscribed
             | OperatorEvent::Heartbeat
@@ -72,7 +102,6 @@ impl EventFilter {
                 if is_shown { vec![unfiltered()] } else { Vec::new() }
             }
             OperatorEvent::FrameworkAdded(row) | OperatorEvent::FrameworkUpdated(row) => {
-                self.frameworks.insert(row.id.clone(), row.clone());
                 if !self.shown_frameworks.contains(&row.id) && !visible.framework(row) {
                     return Vec::new();
                 }
@@ -93,7 +122,6 @@ impl EventFilter {
                 vec![event]
             }
             OperatorEvent::FrameworkRemoved(row) => {
-                self.frameworks.remove(&row.id);
                 self.shown_tasks.retain(|key| key.framework != row.id);
                 if !self.shown_frameworks.remove(&row.id) {
                     return Vec::new();

@@ -129,7 +129,7 @@ impl OperatorEventStream {
         }
         let current_rights = self.policy.borrow_and_update().rights(self.caller.subject());
         let sees_same_rows = current_rights.is_same(&self.rights)
-            || (Visibility(&current_rights).is_complete() && Visibility(&self.rights).is_complete());
+            || (Visibility(&current_rights).is_unrestricted() && Visibility(&self.rights).is_unrestricted());
         !sees_same_rows
     }
 
@@ -153,8 +153,9 @@ impl OperatorEventStream {
             let _permit = encoders.permit().await;
             let encode = move || {
                 ClientView::with(&view, &caller, &rights, |view| {
-                    let is_complete = Visibility(&rights).is_complete();
-                    let filter = (!is_complete).then(|| EventFilter::new(rights.clone(), view.whole, view));
+                    let is_unrestricted = Visibility(&rights).is_unrestricted();
+                    let filter =
+                        (!is_unrestricted).then(|| EventFilter::new(rights.clone(), view.whole, view));
                     let mut event = Vec::new();
                     MessageWriter::write(media, &mut event, |out| {
                         write_state(out, view, interval.as_secs_f64());

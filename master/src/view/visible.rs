@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use model::masking::{mask_executor, mask_task};
 use model::{CowMap, FrameworkId, Resource, Resources, Role};
 use security::access::{Action, Object, Path, Rights};
 use wire::v1;
@@ -21,6 +22,38 @@ impl Visibility<'_> {
     /// Whether the client sees all frameworks, tasks, executors and roles.
     pub fn is_complete(self) -> bool {
         self.0.may_all(LISTS)
+    }
+
+    /// Whether the client sees everything, and nothing is masked for it.
+    pub fn is_unrestricted(self) -> bool {
+        self.is_complete() && self.0.may_all(&[Action::EditApp])
+    }
+
+    /// Whether the client gets a task without masks.
+    pub fn may_edit(self, framework: &Framework, task: &Task) -> bool {
+        self.0.may(Action::EditApp, &Object::at(task.object(&framework.info).path))
+    }
+
+    /// A copy of a task with masks, if the client needs any.
+    fn masked_task(self, framework: &Framework, task: &Task) -> Option<Task> {
+        let has_texts = task.info.health_check.is_some() || task.info.container.is_some();
+        if !has_texts || self.may_edit(framework, task) {
+            return None;
+        }
+        let mut masked = task.clone();
+        mask_task(Arc::make_mut(&mut masked.info));
+        Some(masked)
+    }
+
+    /// A framework with masks in its terminal tasks.
+    fn masked_framework(self, framework: &Arc<Framework>) -> Arc<Framework> {
+        let mut row = Framework::clone(framework);
+        for task in &mut row.completed {
+            if let Some(masked) = self.masked_task(framework, task) {
+                *task = Arc::new(masked);
+            }
+        }
+        Arc::new(row)
     }
 
     /// Whether an action is allowed for a role. The role `*` belongs to no path: any grant shows it.
@@ -130,13 +163,48 @@ fn filtered<K: Ord + Clone, V>(map: &CowMap<K, V>, keep: impl Fn(&K, &V) -> bool
 }
 
 impl View {
-    /// The part of the view that a client may see; none if that is all of it.
+    /// The part of the view that a client may see, with masks in what it may not edit; none if that changes nothing.
     pub fn visible_to(&self, rights: &Rights) -> Option<View> {
         let visible = Visibility(rights);
-        if visible.is_complete() {
+        if visible.is_unrestricted() {
             return None;
         }
+        let mut view = if visible.is_complete() { self.clone() } else { self.visible_rows(visible) };
+        if !rights.may_all(&[Action::EditApp]) {
+            self.mask_rows(&mut view, visible);
+        }
+        Some(view)
+    }
 
+    /// Masks the tasks and executors in `view` that the client may not edit.
+    fn mask_rows(&self, view: &mut View, visible: Visibility<'_>) {
+        for tasks in [&mut view.tasks, &mut view.unreachable_tasks] {
+            for (key, task) in tasks.clone().iter() {
+                if let Some(masked) =
+                    self.frameworks.get(&key.framework).and_then(|row| visible.masked_task(row, task))
+                {
+                    tasks.insert(key.clone(), masked);
+                }
+            }
+        }
+        view.frameworks =
+            view.frameworks.values().map(|row| (row.id.clone(), visible.masked_framework(row))).collect();
+        view.completed_frameworks =
+            view.completed_frameworks.iter().map(|row| visible.masked_framework(row)).collect();
+
+        let task_paths = self.executor_paths();
+        let may_edit = |path: &Path| visible.0.may(Action::EditApp, &Object::at(path.clone()));
+        for (key, executor) in view.executors.clone().iter() {
+            if !task_paths.get(key).is_some_and(|paths| paths.iter().all(may_edit)) {
+                let mut masked = Executor::clone(executor);
+                mask_executor(Arc::make_mut(&mut masked.info));
+                view.executors.insert(key.clone(), masked);
+            }
+        }
+    }
+
+    /// A copy without the rows that a client may not see.
+    fn visible_rows(&self, visible: Visibility<'_>) -> View {
         let mut view = self.clone();
         let is_shown = |key: &TaskKey, task: &Task| {
             self.frameworks.get(&key.framework).is_some_and(|framework| visible.task(framework, task))
@@ -173,7 +241,7 @@ impl View {
         Arc::make_mut(&mut view.virtual_addresses).retain(|name, _| vip_names.contains(name));
 
         view.refusals.retain(|role, _| visible.role(Action::ViewRole, role.as_str()));
-        Some(view)
+        view
     }
 
     /// Keeps the frameworks that are shown themselves, or that have a task in `view`.
@@ -190,8 +258,8 @@ impl View {
         view.completed_frameworks = self.completed_frameworks.iter().filter_map(visible_row).collect();
     }
 
-    /// Fills `view.executors` with the visible ones. The paths of all tasks of an executor decide, also of hidden tasks.
-    fn hide_executors(&self, view: &mut View, visible: Visibility<'_>) {
+    /// The paths of the tasks of each executor that has any.
+    fn executor_paths(&self) -> BTreeMap<ExecutorKey, BTreeSet<Path>> {
         let mut task_paths: BTreeMap<_, BTreeSet<Path>> = BTreeMap::new();
         for task in self.tasks.values() {
             if let (Some(executor), Some(row)) =
@@ -201,6 +269,12 @@ impl View {
                 task_paths.entry(key).or_default().insert(task.object(&row.info).path);
             }
         }
+        task_paths
+    }
+
+    /// Fills `view.executors` with the visible ones. The paths of all tasks of an executor decide, also of hidden tasks.
+    fn hide_executors(&self, view: &mut View, visible: Visibility<'_>) {
+        let task_paths = self.executor_paths();
         view.executors = filtered(&self.executors, |key, executor| {
             self.frameworks
                 .get(&key.framework)

@@ -1,11 +1,13 @@
 //! Requests about jobs. Chronos: accepted changes get status 204 without a body, and unknown jobs 400.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::secret_users::{Definition, Definitions, Workload, WorkloadKind};
 use axum::response::{IntoResponse as _, Response};
 use http::StatusCode;
+use model::masking::MASK_REFUSAL;
 use model::overview::{Jobs, ListQuery};
 use model::text::shell_word;
 use scheduling::{ChangedItem, DryRunResponse, stack_volumes, with_warnings};
@@ -15,6 +17,7 @@ use serde_json::{Value, json};
 use super::Refusal;
 use super::admission::Admission;
 use super::json::Figure;
+use super::permissions::private_texts;
 use super::routes::Route;
 use super::schema::{ignored, read_body, read_job, read_name};
 use super::server::{Api, ApiRequest, ok, text};
@@ -115,6 +118,11 @@ impl Api {
             checked.spec.trigger = Trigger::Parents(BTreeSet::new());
         }
         request.check_request(&Request::Put(name.clone(), Box::new(checked)))?;
+        let had_mask = |job: &Arc<JobState>| private_texts(&mut job.spec.task.clone()).has_mask();
+        if private_texts(&mut definition.spec.task).has_mask() && !view.jobs.get(&name).is_some_and(had_mask)
+        {
+            return Err(Refusal::bad(MASK_REFUSAL));
+        }
 
         if let Some(role) = admission.team_role(&name, &definition.spec) {
             let is_in_use = || view.jobs.values().any(|job| job.spec.role.as_ref() == Some(&role));

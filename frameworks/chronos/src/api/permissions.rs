@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use http::Method;
+use model::masking::PrivateTexts;
 use scheduling::teams::editable_paths;
 use scheduling::{ApiError, filtered};
 use security::access::Action::{EditApp, ViewApp, ViewCluster, ViewServers};
@@ -11,8 +12,8 @@ use security::access::{Check, Object, Path, Rights};
 use super::Refusal;
 use super::routes::Route;
 use super::server::ApiRequest;
-use crate::logic::spec::Spec;
-use crate::logic::{JobName, Request, RequestError, View};
+use crate::logic::spec::{Spec, TaskSpec};
+use crate::logic::{JobName, JobState, Request, RequestError, View};
 
 impl Route {
     /// The permission that a request needs.
@@ -132,13 +133,35 @@ impl ApiRequest {
     }
 }
 
-/// The part of the state that a client may see.
+/// The variables of a job, and the texts that may repeat a password.
+pub(super) fn private_texts(task: &mut TaskSpec) -> PrivateTexts<'_> {
+    let mut texts = PrivateTexts::default();
+    for (name, value) in &mut task.env {
+        texts.add_variable(name, value);
+    }
+    texts.add_commands([&mut task.command].into_iter().chain(&mut task.arguments));
+    texts.add_commands(task.fetch.iter_mut().map(|file| &mut file.uri));
+    for parameter in task.container.iter_mut().flat_map(|container| &mut container.parameters) {
+        texts.add_parameter(&parameter.key, &mut parameter.value);
+    }
+    texts
+}
+
+/// The part of the state that a client may see, with masks in the jobs that it may not edit.
 pub(super) fn visible(unfiltered: Arc<View>, rights: &Rights) -> Arc<View> {
-    if rights.may_all(&[ViewApp]) {
+    if rights.may_all(&[ViewApp, EditApp]) {
         return unfiltered;
     }
     let mut view = View::clone(&unfiltered);
     view.jobs = filtered(&unfiltered.jobs, |name, job| rights.may(ViewApp, &object(name, &job.spec)));
     view.waiting = filtered(&unfiltered.waiting, |name, _| view.jobs.contains(name));
+
+    for (name, job) in view.jobs.clone().iter() {
+        if !rights.may(EditApp, &object(name, &job.spec)) {
+            let mut job = JobState::clone(job);
+            private_texts(&mut Arc::make_mut(&mut job.spec).task).mask();
+            view.jobs.insert(name.clone(), job);
+        }
+    }
     Arc::new(view)
 }

@@ -5,8 +5,11 @@ use std::time::Duration;
 use axum::response::Response;
 use http::StatusCode;
 use model::image_pull::RESOLVED_FIELD;
+use model::masking::MASK;
+use model::overview::{FieldChange, VersionChanges};
 use scheduling::json::ObjectNames;
 use scheduling::with_warnings;
+use security::access::Action;
 use serde_json::{Value, json};
 
 use super::Refusal;
@@ -144,9 +147,7 @@ impl ApiRequest {
     fn publish_app_change(&self, id: &PathId, accepted: &Accepted) {
         let view = self.view();
         if let Some((_, goal)) = view.app(id) {
-            let (client, app) = (self.client.peer().ip().to_string(), view.goal_json(id, goal));
-            let event = json!({"clientIp": client, "uri": self.uri.path(), "appDefinition": app});
-            self.publish("api_post_event", id, event);
+            self.publish_definition(&view, id, goal);
         }
         self.publish_group_change(&id.parent().unwrap_or_else(PathId::root), accepted);
     }
@@ -227,10 +228,30 @@ impl ApiRequest {
         is_wanted.then(|| {
             json!({
                 "versions": view.app_versions(id),
-                "changes": view.version_changes(id),
+                "changes": self.version_changes(view, id),
                 "rollbackVersion": view.rollback_version(id),
             })
         })
+    }
+
+    /// The changes between the versions of an app. Those that masks hide are listed by their fields.
+    fn version_changes(&self, view: &View, id: &PathId) -> Option<Vec<VersionChanges>> {
+        let mut versions = view.version_changes(id)?;
+        if self.require(Action::EditApp, id).is_ok() {
+            return Some(versions);
+        }
+
+        for unmasked in self.leader.event_loop.view().version_changes(id).unwrap_or_default() {
+            let Some(shown) = versions.iter_mut().find(|shown| shown.version == unmasked.version) else {
+                continue;
+            };
+            for FieldChange { field, .. } in unmasked.changes {
+                if shown.changes.iter().all(|change| change.field != field) {
+                    shown.changes.push(FieldChange { field, old: MASK.into(), new: MASK.into() });
+                }
+            }
+        }
+        Some(versions)
     }
 
     /// `GET /v2/apps/{id}/versions/{version}`

@@ -2,6 +2,7 @@
 
 use axum::response::Response;
 use model::Moment;
+use model::masking::MASK;
 use scheduling::time;
 use security::access::{Action, Object};
 use serde_json::{Value, json};
@@ -12,13 +13,16 @@ use serving::{EventHub, WeakEventHub};
 use super::Refusal;
 use super::json::light_event;
 use super::parameters::Parameters;
-use super::permissions::may_see_event;
+use super::permissions::{may_edit_all, may_see_event};
 use super::server::{Api, ApiRequest};
-use crate::logic::{Change, Notice, PathId};
+use crate::logic::{Change, Goal, Notice, PathId, View};
 
 /// The `plan-format` with which clients get the plans of deployments without groups. By default plans have groups.
 const LIGHT: &str = "light";
 const FULL: &str = "full";
+/// The audiences of an event that is sent both with and without masks.
+const EDITORS: &str = "editors";
+const VIEWERS: &str = "viewers";
 /// Prefix of events that clients get only if they request them by name: marathon-python fails on events that it doesn't
 /// know.
 const OPTIONAL_PREFIX: &str = "scheduler_";
@@ -26,8 +30,32 @@ const OPTIONAL_PREFIX: &str = "scheduler_";
 /// Publishes a notice if any client is subscribed.
 pub(crate) fn publish(events: &EventHub, notice: &Notice) {
     if events.clients() > 0 {
-        notice.events().iter().for_each(|(name, event)| send(events, name, event, &paths_in(event)));
+        for (name, event) in notice.events() {
+            let paths = paths_in(&event);
+            match with_masked_check(&event) {
+                Some(masked) => {
+                    send(events, name, &event, EDITORS, &paths);
+                    send(events, name, &masked, VIEWERS, &paths);
+                }
+                None => send(events, name, &event, "", &paths),
+            }
+        }
     }
+}
+
+/// An event about a health check, without its command or a path with a query, which may have a password. `None` for other events.
+fn with_masked_check(event: &Value) -> Option<Value> {
+    event.get("healthCheck")?;
+    let mut masked = event.clone();
+    if let Some(command) = masked.pointer_mut("/healthCheck/command") {
+        *command = json!({"value": MASK});
+    }
+    if let Some(path) = masked.pointer_mut("/healthCheck/path")
+        && path.as_str().is_some_and(|path| path.contains('?'))
+    {
+        *path = MASK.into();
+    }
+    Some(masked)
 }
 
 /// The apps and pods that the event of a notice is about.
@@ -39,22 +67,26 @@ fn paths_in(event: &Value) -> Vec<&str> {
 }
 
 /// Publishes an event that has no [`Notice`], about a path or the scheduler itself.
-fn publish_event(events: &EventHub, now: Moment, name: &str, about: Option<&PathId>, mut event: Value) {
+fn publish_event(events: &EventHub, now: Moment, name: &str, about: Option<&PathId>, event: Value) {
+    send(events, name, &stamped(event, name, now), "", about.map(PathId::as_str).as_slice());
+}
+
+fn stamped(mut event: Value, name: &str, now: Moment) -> Value {
     event["eventType"] = name.into();
     event["timestamp"] = time::format(now.wall).into();
-    send(events, name, &event, about.map(PathId::as_str).as_slice());
+    event
 }
 
 /// Sends an event, in both plan formats if it has a light one. Subscribers filter by the event's key, which has its name and
-/// format in the first line, and the paths that it is about in the others.
-fn send(events: &EventHub, name: &str, event: &Value, paths: &[&str]) {
-    let paths = paths.join("\n");
+/// format in the first line, its audience in the second (empty for all), and the paths that it is about in the others.
+fn send(events: &EventHub, name: &str, event: &Value, audience: &str, paths: &[&str]) {
+    let scope = format!("{audience}\n{}", paths.join("\n"));
     let Some(light) = light_event(event) else {
-        events.send_as(&format!("{name}\n{paths}"), name, &event.to_string());
+        events.send_as(&format!("{name}\n{scope}"), name, &event.to_string());
         return;
     };
     for (format, event) in [(FULL, event), (LIGHT, &light)] {
-        events.send_as(&format!("{name} {format}\n{paths}"), name, &event.to_string());
+        events.send_as(&format!("{name} {format}\n{scope}"), name, &event.to_string());
     }
 }
 
@@ -100,9 +132,16 @@ impl Api {
             // Moves the subscriber into the closure, so that it is dropped at the end of the stream.
             let _ = &subscriber;
             let mut lines = key.lines();
+            if !is_wanted(lines.next().unwrap_or_default()) {
+                return false;
+            }
+
             // The grants may change while the stream is open.
-            is_wanted(lines.next().unwrap_or_default())
-                && may_see_event(&permissions.current_rights(subject.clone()), lines)
+            let rights = permissions.current_rights(subject.clone());
+            let audience = lines.next().unwrap_or_default();
+            let is_addressed =
+                audience.is_empty() || (audience == EDITORS) == may_edit_all(&rights, lines.clone());
+            is_addressed && may_see_event(&rights, lines)
         });
         publish_event(events, request.now, "event_stream_attached", None, attached);
         let permissions = self.context.permissions.clone();
@@ -119,6 +158,18 @@ impl ApiRequest {
     /// Publishes an event about an API request for an app, pod or group.
     pub(super) fn publish(&self, name: &str, about: &PathId, event: Value) {
         publish_event(&self.leader.events, self.now, name, Some(about), event);
+    }
+
+    /// Publishes `api_post_event` with the new definition of an app.
+    pub(super) fn publish_definition(&self, view: &View, id: &PathId, goal: &Goal) {
+        const NAME: &str = "api_post_event";
+        let client = self.client.peer().ip().to_string();
+        let masked = Goal { spec: goal.spec.masked().clone(), ..goal.clone() };
+        for (audience, goal) in [(EDITORS, goal), (VIEWERS, &masked)] {
+            let app = view.goal_json(id, goal);
+            let event = json!({"clientIp": client, "uri": self.uri.path(), "appDefinition": app});
+            send(&self.leader.events, NAME, &stamped(event, NAME, self.now), audience, &[id.as_str()]);
+        }
     }
 
     pub(super) fn publish_group_failure(&self, group: &PathId, refusal: &Refusal) {
@@ -140,6 +191,14 @@ pub(super) fn group_of(change: &Change) -> PathId {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn viewers_get_health_checks_without_their_commands() {
+        let event = |command: Value| json!({"appId": "/db", "healthCheck": {"command": command, "port": 1}});
+        let masked = with_masked_check(&event(json!({"value": "ping", "arguments": ["-phunter2"]})));
+        assert_eq!(masked, Some(event(json!({"value": MASK}))));
+        assert_eq!(with_masked_check(&json!({"appId": "/db"})), None);
+    }
 
     #[test]
     fn clients_select_event_types_and_format() {

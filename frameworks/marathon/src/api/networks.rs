@@ -72,6 +72,7 @@ impl Api {
     ) -> Result<Change, Refusal> {
         let cluster = Cluster { grants: request.grants.clone(), ..self.cluster.clone() };
         let mut change = make(view, &cluster)?;
+        super::permissions::refuse_masks(view, &mut change)?;
         let newer_view = Box::pin(request.await_volume_reports(view, &change)).await;
         let mut lookups = super::pins::lookups(view, &mut change, request.parameters.is_set("pull", false))?;
         self.admit(request, &mut change).await?;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use http::Method;
+use model::masking::MASK_REFUSAL;
 use scheduling::teams::editable_paths;
 use scheduling::{ApiError, filtered};
 use security::access::Action::{EditApp, ManageServers, ViewApp, ViewCluster, ViewServers};
@@ -194,6 +195,31 @@ pub(super) fn visible(full_view: Arc<View>, rights: &Rights) -> Arc<View> {
         deployment.apps.iter().chain(planned).all(may_see)
     });
     Arc::new(view)
+}
+
+/// A view with masks in the definitions that a client may not edit.
+pub(super) fn masked(view: Arc<View>, rights: &Rights) -> Arc<View> {
+    if rights.may_all(&[EditApp]) {
+        return view;
+    }
+    Arc::new(view.with_masks(&|id| !rights.may(EditApp, &object(id))))
+}
+
+/// Refuses a change that would deploy a mask, as after a read with a viewer's token. What runs with one stays allowed.
+pub(super) fn refuse_masks(view: &View, change: &mut Change) -> Result<(), Refusal> {
+    for (id, app) in &mut change.apps {
+        let had_mask =
+            || view.run_spec(id).is_some_and(|(_, goal)| (*goal.spec).clone().private_texts().has_mask());
+        if app.target.as_mut().is_some_and(|target| target.spec.private_texts().has_mask()) && !had_mask() {
+            return Err(Refusal::rule("/", format!("{id}: {MASK_REFUSAL}")).about(id));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a client may edit all of these paths, and so gets their events without masks.
+pub(super) fn may_edit_all<'a>(rights: &Rights, mut paths: impl Iterator<Item = &'a str>) -> bool {
+    paths.all(|path| rights.may(EditApp, &Object::at(Path::of(path))))
 }
 
 /// Whether a client may see an event about these paths. Events without a path concern the whole cluster.

@@ -24,7 +24,7 @@ use serving::server::ConnectionHandle;
 use super::Refusal;
 use super::events::group_of;
 use super::parameters::Parameters;
-use super::permissions::visible;
+use super::permissions::{masked, visible};
 use super::routes::Route;
 use super::schema::{Cluster, read_body};
 use crate::logic::{self, Accepted, Change, PathId, RequestError, View};
@@ -223,9 +223,11 @@ fn ping(headers: &HeaderMap) -> Response {
 }
 
 impl ApiRequest {
-    /// The part of the state that the client may see.
+    /// The part of the state that the client may see. Only reads get masks: a change of a group repeats the definitions
+    /// that it keeps, and its response shows only those that the client may edit.
     pub(super) fn view(&self) -> Arc<View> {
-        visible(self.leader.event_loop.view(), &self.rights)
+        let view = visible(self.leader.event_loop.view(), &self.rights);
+        if self.method.is_safe() { masked(view, &self.rights) } else { view }
     }
 
     /// The client, with the git commit that it states.

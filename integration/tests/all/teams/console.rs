@@ -106,7 +106,6 @@ fn viewers_see_no_passwords_and_members_no_mesos_menus() {
     needs!();
     let teams = start();
     let first = get("anna", teams.marathon.address(), APP).expect(200).json()["app"].take();
-    assert_eq!(first["env"]["DB_PASSWORD"], "hunter1", "the API masks nothing");
     deploy_app(&teams, &json!({"cmd": "db -a hunter2", "env": {"DB_PASSWORD": "hunter2"}}));
     let version = format!("{APP_FORM}?version={}", encode(first["version"].as_str().or_fail("a version")));
     let rollback = format!("{version}&review=1");

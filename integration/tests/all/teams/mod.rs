@@ -8,6 +8,7 @@ mod rate_limits;
 mod schedulers;
 mod single_sign_on;
 mod threat_model;
+mod viewers;
 
 use std::fs;
 use std::net::SocketAddr;

@@ -75,7 +75,7 @@ const WITHOUT_EFFECT: [&str; 25] = [
 ];
 
 /// Normalises the name of an option, since users copy them from command lines.
-fn option_name(key: &str) -> String {
+pub(crate) fn option_name(key: &str) -> String {
     key.trim().trim_start_matches('-').to_ascii_lowercase()
 }
 

@@ -8,6 +8,7 @@ mod container;
 mod exposure;
 mod images;
 mod linux_info;
+mod masking;
 mod networks;
 mod numbers;
 mod options;

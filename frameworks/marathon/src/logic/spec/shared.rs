@@ -18,6 +18,8 @@ struct Shared {
     text: OnceLock<Box<[u8]>>,
     stored_size: OnceLock<usize>,
     gateway_claims: OnceLock<Box<[Claim]>>,
+    /// `None` inside if there is nothing to mask.
+    masked: OnceLock<Option<SharedSpec>>,
 }
 
 impl SharedSpec {
@@ -37,6 +39,16 @@ impl SharedSpec {
             let claims = tasks.fold(TaskClaims::default(), TaskClaims::merge).into_all();
             claims.into_iter().filter(|claim| claim.kind() != Kind::Host).collect()
         })
+    }
+
+    /// The definition as a client without the role `edit` gets it.
+    pub(crate) fn masked(&self) -> &SharedSpec {
+        let masked = self.0.masked.get_or_init(|| {
+            let mut spec = self.0.spec.clone();
+            spec.private_texts().mask();
+            (spec != self.0.spec).then(|| SharedSpec::new(spec))
+        });
+        masked.as_ref().unwrap_or(self)
     }
 
     /// The cached JSON. `write` serializes it the first time.
