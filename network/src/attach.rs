@@ -139,7 +139,13 @@ impl NetworkManager {
             return Ok(attachment);
         }
 
-        if let Some(ports) = ContainerPorts::new(&request.ports()?, request.labels) {
+        let ports = match ContainerPorts::new(&request.ports()?, request.labels) {
+            None if matches!(request.mode(), Mode::Host) => {
+                ContainerPorts::on_host(&request.resources.ports(), request.labels)
+            }
+            mapped => mapped,
+        };
+        if let Some(ports) = ports {
             let container = request.container.clone();
             let filtered = self.blocking(move |networks| {
                 networks.ports.add(container, ports)?;

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
 
 use model::networks::Subnet;
+use model::networks::clients::{is_private, private_ranges};
 use tokio::sync::watch;
 
 /// What the networks need to know of their agent.
@@ -37,8 +38,8 @@ pub struct NetworkSettings {
     pub splits_dns: bool,
     /// The cluster service on each host of `tepui server`.
     pub servers: ServerList,
-    /// The clients of internal ports besides the cluster's hosts. None: these ports are open to all.
-    pub internal_clients: Option<Vec<Subnet>>,
+    /// The clients of internal ports besides the cluster's hosts.
+    pub internal_clients: InternalClients,
     /// Whether containers reach nothing but each other and the cluster's hosts, as in a rehearsal of a restore.
     pub blocks_egress: bool,
     /// DNS settings of containers of type MESOS.
@@ -67,6 +68,29 @@ impl NetworkSettings {
                 .find(|entry| entry.is_docker == is_docker && entry.network.as_deref() == name)
         };
         find(Some(network)).or_else(|| find(None)).map(|entry| &entry.dns)
+    }
+}
+
+/// Who reaches internal ports besides the cluster's hosts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum InternalClients {
+    /// The operator hasn't said. Separate gateways and schedulers may then run on hosts that the master doesn't know.
+    Unknown,
+    Ranges(Vec<Subnet>),
+    Any,
+}
+
+impl InternalClients {
+    /// The ranges that an agent with this address admits; `None` for all clients.
+    pub(crate) fn ranges(&self, agent: Option<Ipv4Addr>) -> Option<Vec<Subnet>> {
+        // The master knows only the IPv4 addresses of hosts.
+        let agent = agent?;
+        match self {
+            // Whatever reaches the agent at a private address comes from one.
+            InternalClients::Unknown => is_private(agent.into()).then(|| private_ranges().to_vec()),
+            InternalClients::Ranges(ranges) => Some(ranges.clone()),
+            InternalClients::Any => None,
+        }
     }
 }
 

@@ -66,7 +66,7 @@ pub use attach::{Attachment, ExecutorSocket, NamespaceGuard};
 pub use bridge::HostAddresses;
 pub use cleanup::clean_host;
 pub use cni::CniLeftovers;
-pub use config::{CniSettings, Config, Dns, NetworkDns, NetworkSettings, ServerList};
+pub use config::{CniSettings, Config, Dns, InternalClients, NetworkDns, NetworkSettings, ServerList};
 pub use diagnostics::{Server, Target};
 pub use error::Error;
 pub use fence::FenceTable;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use model::flags::{BadFlag, Json, Setting};
 use model::networks::{BUILT_IN_NETWORK, Subnet};
-use network::{CniSettings, Dns, NetworkDns, NetworkSettings, parse_range};
+use network::{CniSettings, Dns, InternalClients, NetworkDns, NetworkSettings, parse_range};
 use serde_json::Value;
 
 use crate::Flags;
@@ -57,13 +57,16 @@ pub(super) fn networks(flags: &Flags) -> Result<NetworkSettings, BadFlag> {
     })
 }
 
-/// Reads `--internal_port_clients`: the ranges allowed in addition to the cluster's hosts, or `None` for any client.
-fn internal_clients(flags: &Flags) -> Result<Option<Vec<Subnet>>, BadFlag> {
+/// Reads `--internal_port_clients`.
+fn internal_clients(flags: &Flags) -> Result<InternalClients, BadFlag> {
     let flag = &flags.internal_port_clients;
     let text = flag.text().unwrap_or_default().trim().to_ascii_lowercase();
-    if text.is_empty() || text == "any" {
-        return Ok(None);
+    match text.as_str() {
+        "" => return Ok(InternalClients::Unknown),
+        "any" => return Ok(InternalClients::Any),
+        _ => {}
     }
+
     let parse = |word: &str| {
         let (address, prefix) = word.split_once('/').unwrap_or((word, "32"));
         Some(Subnet::around(address.parse().ok()?, prefix.parse::<u8>().ok().filter(|prefix| *prefix <= 32)?))
@@ -71,7 +74,9 @@ fn internal_clients(flags: &Flags) -> Result<Option<Vec<Subnet>>, BadFlag> {
     // The cluster's hosts are always allowed, so `cluster` adds no range.
     let words = text.split(',').map(str::trim).filter(|word| !["", "cluster"].contains(word));
     let ranges: Option<Vec<Subnet>> = words.map(parse).collect();
-    ranges.map(Some).ok_or_else(|| flag.invalid("expected any, cluster, or IPv4 ranges such as 10.0.0.0/24"))
+    ranges
+        .map(InternalClients::Ranges)
+        .ok_or_else(|| flag.invalid("expected any, cluster, or IPv4 ranges such as 10.0.0.0/24"))
 }
 
 fn vxlan_port(flags: &Flags) -> Result<u16, BadFlag> {

@@ -101,8 +101,9 @@ model::flags! {
         default_container_dns: Option<Json>,
         /// UDP port for the VXLAN traffic of overlay networks. Each agent on a host needs its own.
         vxlan_port: u16 = "4789",
-        /// Who reaches mapped ports that exist only for ingress or VIPs: `any`, `cluster` for its hosts, or IPv4 ranges
-        /// in addition to these. Default: `cluster` on servers and joined agents, else `any`.
+        /// Who reaches ports that exist only for ingress or VIPs, or are behind a restricted route: `any`, `cluster` for its
+        /// hosts, or IPv4 ranges in addition to these. Default: `cluster` on servers and joined agents; otherwise also the
+        /// private ranges, or `any` if the agent's address is public.
         internal_port_clients: Option<String>,
         /// Try a container, its limits, DNS and the network at startup, and report failures as problems. On by default
         /// on servers and joined agents.

@@ -17,7 +17,7 @@ pub const ENDPOINT_LABEL: &str = "tepui.endpoint";
 pub const READINESS_GATE: &str = "tepui.readiness_gate";
 /// Label of an app, pod or job. With `false` its tasks don't get `HOST` and `PORT`, which many servers bind to.
 pub const PORT_VARIABLES_LABEL: &str = "TEPUI_PORT_VARIABLES";
-/// Label of a task or executor: its mapped host ports that accept only the cluster's hosts, separated by commas.
+/// Label of a task or executor: its host ports that accept only the cluster's hosts, separated by commas.
 pub const INTERNAL_PORTS_LABEL: &str = "tepui.internal_ports";
 /// The same for ports that also accept the clients that the host's firewall accepts.
 pub const FIREWALLED_PORTS_LABEL: &str = "tepui.unpublished_ports";

@@ -435,7 +435,7 @@ mod tests {
             dns: crate::ServerList::default(),
             splits_dns: false,
             servers: crate::ServerList::default(),
-            internal_clients: None,
+            internal_clients: crate::InternalClients::Any,
             blocks_egress: false,
             dns_of_mesos: None,
             dns_of_docker: None,

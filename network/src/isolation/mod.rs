@@ -249,8 +249,8 @@ impl Isolation {
     /// Passes on what the master has to know: this host's addresses and the teams of its isolated containers. Blocks.
     pub(crate) fn report_needs(&self, report: impl FnOnce(Option<link::IsolationNeeds>)) {
         let grants = self.grants();
-        let wants_hosts =
-            self.config.settings.internal_clients.is_some() || self.config.settings.blocks_egress;
+        let wants_hosts = self.config.settings.internal_clients.ranges(self.config.address).is_some()
+            || self.config.settings.blocks_egress;
         let is_used = wants_hosts || grants.policies.keys().any(|path| is_isolated(&grants, path));
         let mut addresses = if is_used { serving::address::own_addresses() } else { BTreeSet::new() };
         // Addresses of the bridge network come and go, and other hosts block these ranges anyway.

@@ -1,10 +1,12 @@
 //! Decides which other hosts reach the mapped ports of containers.
 //!
 //! Packets to a mapped port are forwarded, so the host's input rules never see them. The agent therefore applies a
-//! copy of these rules before DNAT. Ports that exist only for ingress or VIPs accept only the cluster's hosts, whose
+//! copy of these rules before DNAT. Ports that exist only for ingress or VIPs, and those behind a restricted route,
+//! accept only the cluster's hosts, whose
 //! addresses come from the master. They are recorded, so a restarted agent writes the same rules without one.
 
 mod forwarded;
+mod senders;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -18,12 +20,13 @@ use locking::lock;
 use model::ContainerId;
 use model::endpoints::{FIREWALLED_PORTS_LABEL, INTERNAL_PORTS_LABEL, LOCAL_PORTS_LABEL};
 use model::problems::{Problem, ProblemKind, Subject};
+use model::resources::Ranges;
 use serde::{Deserialize, Serialize};
 use wire::{link, v1};
 
-use crate::config::Config;
+use crate::config::{Config, InternalClients};
 use crate::error::Error;
-use crate::ports::PortMapping;
+use crate::ports::{PortMapping, Protocol};
 use crate::records::RecordDir;
 pub(crate) use table::Ports;
 use table::{Rules, Tables};
@@ -33,7 +36,7 @@ pub(crate) const TABLES: &str = "tepui_ports-";
 /// File with the cluster's hosts. No container has such an id.
 const HOSTS_FILE: &str = "#hosts";
 
-/// The mapped ports of a container. Stored as JSON.
+/// The host ports of a container. Stored as JSON.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ContainerPorts {
     mapped: Ports,
@@ -43,17 +46,17 @@ pub(crate) struct ContainerPorts {
     local: Ports,
     #[serde(default)]
     targets: Vec<PortMapping>,
+    /// The labelled ports of a container in the host's network.
+    #[serde(default)]
+    direct: Ports,
 }
 
 impl ContainerPorts {
-    /// None without ports. A label can restrict only the container's own ports.
+    /// None without mapped ports. A label can restrict only the container's own ports.
     pub(crate) fn new(ports: &[PortMapping], labels: Option<&v1::Labels>) -> Option<ContainerPorts> {
         let mapped: Ports = ports.iter().map(|port| (port.protocol, port.host_port)).collect();
-        // A label's value is a comma-separated list of host ports.
         let ports_in_label = |key: &str| -> Ports {
-            let labels = labels.into_iter().flat_map(|all| &all.labels).filter(|label| label.key == key);
-            let words = labels.flat_map(|label| label.value().split(','));
-            let numbers: BTreeSet<u16> = words.filter_map(|word| word.trim().parse().ok()).collect();
+            let numbers = numbers_in_label(labels, key);
             mapped.iter().copied().filter(|(_, port)| numbers.contains(port)).collect()
         };
         let internal = ports_in_label(INTERNAL_PORTS_LABEL);
@@ -65,8 +68,28 @@ impl ContainerPorts {
             unpublished,
             local,
             targets: ports.to_vec(),
+            direct: Ports::new(),
         })
     }
+
+    /// For a container in the host's network. None unless a label names one of its `allocated` ports.
+    pub(crate) fn on_host(allocated: &Ranges, labels: Option<&v1::Labels>) -> Option<ContainerPorts> {
+        let is_allocated = |port: &u16| allocated.contains(&Ranges::one((*port).into(), (*port).into()));
+        let ports_in_label = |key: &str| -> Ports {
+            let numbers = numbers_in_label(labels, key).into_iter().filter(is_allocated);
+            numbers.map(|port| (Protocol::Tcp, port)).collect()
+        };
+        let internal = ports_in_label(INTERNAL_PORTS_LABEL);
+        let direct = &internal | &ports_in_label(FIREWALLED_PORTS_LABEL);
+        (!direct.is_empty()).then(|| ContainerPorts { internal, direct, ..ContainerPorts::default() })
+    }
+}
+
+/// The host ports in a label, whose value is a comma-separated list.
+fn numbers_in_label(labels: Option<&v1::Labels>, key: &str) -> BTreeSet<u16> {
+    let labels = labels.into_iter().flat_map(|all| &all.labels).filter(|label| label.key == key);
+    let words = labels.flat_map(|label| label.value().split(','));
+    words.filter_map(|word| word.trim().parse().ok()).collect()
 }
 
 pub(crate) struct PortFilter {
@@ -130,8 +153,9 @@ impl PortFilter {
     /// The mapped ports behind ingress, VIPs and published ports.
     pub(crate) fn backends(&self) -> Ports {
         let state = lock(&self.state);
-        let container_backends =
-            |ports: &ContainerPorts| &(&ports.internal | &ports.unpublished) - &ports.local;
+        let container_backends = |ports: &ContainerPorts| {
+            &(&(&ports.internal | &ports.unpublished) & &ports.mapped) - &ports.local
+        };
         state.containers.values().flat_map(container_backends).collect()
     }
 
@@ -170,15 +194,17 @@ impl PortFilter {
         rules.local.extend(state.containers.values().flat_map(|ports| &ports.local));
         rules.mapped.extend(state.containers.values().flat_map(|ports| &ports.mapped));
 
-        // Restrict internal ports only if the cluster's hosts are known. They aren't under an older master, or on IPv6.
-        if let (Some(ranges), Some(hosts), Some(_)) =
-            (&settings.internal_clients, &hosts, self.config.address)
-        {
-            rules.internal.extend(state.containers.values().flat_map(|ports| &ports.internal));
+        rules.direct.extend(state.containers.values().flat_map(|ports| &ports.direct));
+        rules.hosts.extend(hosts.iter().flatten().copied().chain(cni_addresses));
+        rules.hosts.extend(settings.servers.ipv4().iter().map(|server| *server.ip()));
+
+        // Internal ports are restricted only once the master has sent the cluster's hosts.
+        let internal: Ports = state.containers.values().flat_map(|ports| &ports.internal).copied().collect();
+        let ranges = settings.internal_clients.ranges(self.config.address);
+        if let (Some(ranges), Some(_)) = (&ranges, &hosts) {
+            rules.internal.clone_from(&internal);
             rules.unpublished.extend(state.containers.values().flat_map(|ports| &ports.unpublished));
             rules.ranges.clone_from(ranges);
-            rules.hosts.extend(hosts.iter().copied().chain(cni_addresses));
-            rules.hosts.extend(settings.servers.ipv4().iter().map(|server| *server.ip()));
         }
 
         let targets = state.containers.values().flat_map(|ports| &ports.targets).chain(&state.published);
@@ -186,7 +212,14 @@ impl PortFilter {
         let is_public = |port: &PortMapping| !rules.internal.contains(&(port.protocol, port.host_port));
         let targets: Vec<PortMapping> = targets.copied().filter(is_public).collect();
 
-        match state.tables.update(&self.table, &rules, &targets) {
+        let updated = state.tables.update(&self.table, &rules, &targets);
+        let is_unprotected = !internal.is_empty()
+            && settings.internal_clients != InternalClients::Any
+            && (ranges.is_none() || updated.is_err());
+        let problem = is_unprotected.then(|| unprotected_ports(self.config.address, ranges.is_some()));
+        serving::problems::set("internal ports", problem);
+
+        match updated {
             Ok(flaws) => {
                 serving::problems::set(
                     "port filter",
@@ -204,6 +237,24 @@ impl PortFilter {
         }
         Ok(())
     }
+}
+
+/// The problem of an agent that can't restrict its internal ports. `knows_clients`: only the rules are missing.
+fn unprotected_ports(address: Option<Ipv4Addr>, knows_clients: bool) -> Problem {
+    let (why, remedy) = match address {
+        _ if knows_clients => {
+            ("the agent can't write nftables rules", "run it as root, on a kernel with nftables")
+        }
+        Some(_) => (
+            "the agent has a public address, and doesn't know those of the gateways",
+            "list the addresses of gateways and Marathon in --internal_port_clients, or set it to `any`",
+        ),
+        None => ("the agent's address is IPv6", "give the agent an IPv4 address"),
+    };
+    let cause = format!(
+        "everyone can connect to the ports behind ingress and VIPs, and skip a route's restrictions: {why}"
+    );
+    Problem::warning(ProblemKind::PortUnprotected, Subject::this_host(), cause, remedy)
 }
 
 fn unsupported_rule(cause: &str) -> Problem {

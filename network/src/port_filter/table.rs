@@ -7,6 +7,7 @@
 //! chain denials-0    the port rules of a forward chain
 //! ```
 //!
+//! The main table also has the chains of [`senders`].
 //! Each [`Mirror`] of an input chain has a table of its own, since iptables' matches work only in their address family.
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -14,7 +15,7 @@ use std::net::Ipv4Addr;
 use model::networks::Subnet;
 use rustix::io::Errno;
 
-use super::forwarded;
+use super::{forwarded, senders};
 use crate::firewall::{self, BY_DEFAULT, Condition, Decision, Mirror, Outcome};
 use crate::kernel::netlink::Netlink;
 use crate::kernel::nftables::{self, Hook, INET, IPV4, IPV6, Part, Transaction, Verdict, port_key};
@@ -31,6 +32,8 @@ pub(crate) type Ports = BTreeSet<(Protocol, u16)>;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Rules {
     pub mapped: Ports,
+    /// Ports behind the ingress on which tasks listen in the host's network. The host's firewall sees them.
+    pub direct: Ports,
     pub internal: Ports,
     pub unpublished: Ports,
     /// The published ports of services.
@@ -103,7 +106,7 @@ impl Tables {
             findings.add_forward_rules(filter, rules, targets)?;
         }
         let Findings { mut wanted_tables, denials, flaws } = findings;
-        let needs_main_table = !rules.internal.is_empty() || !rules.local.is_empty() || !denials.is_empty();
+        let needs_main_table = !rules.mapped.is_empty() || !rules.direct.is_empty();
         if needs_main_table {
             let table = (INET, name.to_owned());
             self.write(filter, &table, rules, Content::Main(denials))?;
@@ -221,6 +224,7 @@ impl Rules {
     fn update_sets(&self, transaction: &mut Transaction<'_>, before: &Rules) {
         let key = |(protocol, port): (Protocol, u16)| port_key(protocol, port);
         transaction.update_set("mapped", &before.mapped, &self.mapped, key);
+        transaction.update_set("direct", &before.direct, &self.direct, key);
         transaction.update_set("internal", &before.internal, &self.internal, key);
         transaction.update_set("unpublished", &before.unpublished, &self.unpublished, key);
         transaction.update_set("published", &before.published, &self.published, key);
@@ -232,7 +236,7 @@ impl Rules {
     /// ends with the rules of `content`.
     fn create(&self, transaction: &mut Transaction<'_>, family: u8, content: &Content) {
         transaction.create_table();
-        for set in ["mapped", "internal", "unpublished", "published", "own-host"] {
+        for set in ["mapped", "direct", "internal", "unpublished", "published", "own-host"] {
             transaction.set(set, &[Part::Protocol, Part::Port], &[]);
         }
         transaction.set("hosts", &[Part::Ipv4Address], &[]);
@@ -245,6 +249,10 @@ impl Rules {
                 transaction
                     .rule("outsiders", |rule| rule.ipv4_sender(family).in_range(*range).end(Verdict::Return));
             }
+        }
+        if matches!(content, Content::Main(_)) {
+            // Hosts are known by their IPv4 addresses. One that tries IPv6 first falls back at once.
+            transaction.rule("outsiders", |rule| rule.family(IPV6).count().prohibit());
         }
         transaction.rule("outsiders", |rule| rule.count().end(Verdict::Drop));
 
@@ -268,6 +276,7 @@ impl Rules {
                     decisions.iter().for_each(|decision| copy(transaction, &chain, decision));
                     transaction.rule("arriving", |rule| rule.end(Verdict::Jump(&chain)));
                 }
+                senders::translate(transaction);
                 PRIORITY
             }
             Content::Mirror { mirror, priority } => {
@@ -277,9 +286,13 @@ impl Rules {
         };
 
         transaction.base_chain("ports", "filter", Hook::Prerouting, priority);
-        transaction.rule("ports", |rule| {
-            rule.begins_connection().sent_to_any_port("mapped").sent_to_host().end(Verdict::Goto("arriving"));
-        });
+        let sets: &[&str] =
+            if matches!(content, Content::Main(_)) { &["mapped", "direct"] } else { &["mapped"] };
+        for set in sets {
+            transaction.rule("ports", |rule| {
+                rule.begins_connection().sent_to_any_port(set).sent_to_host().end(Verdict::Goto("arriving"));
+            });
+        }
     }
 }
 

@@ -5,7 +5,6 @@ use std::net::UdpSocket;
 use runtime::NetworkNamespace;
 
 use super::*;
-use crate::ports::Protocol;
 use crate::testing::{on_another_host, shell};
 
 const INTERNAL: u16 = 1;
@@ -17,7 +16,7 @@ const MARKER: u16 = 5;
 
 /// A host with mapped ports, another host of the cluster (192.0.2.2), and an outsider (192.0.2.3).
 struct Lan {
-    _namespace: NetworkNamespace,
+    namespace: NetworkNamespace,
     clients: [UdpSocket; 2],
     server: UdpSocket,
     tables: Tables,
@@ -38,7 +37,7 @@ impl Lan {
         let clients = lan.run(|| ["192.0.2.2", "192.0.2.3"].map(client)).unwrap();
         let server = UdpSocket::bind("192.0.2.1:9").unwrap();
         server.set_read_timeout(Some(testkit::timeout_secs(30))).unwrap();
-        Lan { _namespace: lan, clients, server, tables: Tables::default() }
+        Lan { namespace: lan, clients, server, tables: Tables::default() }
     }
 
     /// Returns the ports that each client reaches behind a firewall, and a `!` for each rule that is reported.
@@ -161,5 +160,61 @@ fn sets_and_maps_of_the_operator_apply_to_mapped_ports() {
         }
         lan.tables.update(&format!("{TABLES}0"), &Rules::default(), &[]).unwrap();
         assert!(!shell("nft list tables").contains(TABLES));
+    });
+}
+
+#[test]
+fn labels_name_only_allocated_ports_in_the_hosts_network() {
+    let labels = |key: &str, value: &str| v1::Labels {
+        labels: vec![v1::Label { key: key.to_owned(), value: Some(value.to_owned()) }],
+    };
+    let on_host = |labels: &v1::Labels| ContainerPorts::on_host(&Ranges::one(31_000, 31_001), Some(labels));
+    let first = Ports::from([(Protocol::Tcp, 31_000)]);
+
+    let restricted = on_host(&labels(INTERNAL_PORTS_LABEL, "22,31000")).unwrap();
+    assert_eq!(
+        [restricted.internal, restricted.direct, restricted.mapped],
+        [first.clone(), first.clone(), Ports::new()]
+    );
+    let open = on_host(&labels(FIREWALLED_PORTS_LABEL, "31000")).unwrap();
+    assert_eq!([open.internal, open.direct], [Ports::new(), first]);
+    assert!(on_host(&labels(INTERNAL_PORTS_LABEL, "22")).is_none());
+}
+
+#[test]
+fn agent_without_a_list_of_clients_admits_private_ones_if_it_is_private_itself() {
+    let admits = |clients: &InternalClients, agent: &str, client: &str| {
+        let ranges = clients.ranges(agent.parse().ok());
+        ranges.is_none_or(|ranges| ranges.iter().any(|range| range.contains(client.parse().unwrap())))
+    };
+
+    assert!(admits(&InternalClients::Unknown, "10.0.0.1", "192.168.1.7"));
+    assert!(!admits(&InternalClients::Unknown, "10.0.0.1", "203.0.113.7"));
+    assert!(admits(&InternalClients::Unknown, "198.51.100.1", "203.0.113.7"), "that may be its gateway");
+    assert!(admits(&InternalClients::Any, "10.0.0.1", "203.0.113.7"));
+    assert!(!admits(&InternalClients::Ranges(Vec::new()), "10.0.0.1", "192.168.1.7"));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn only_hosts_and_private_senders_can_ask_for_a_stand_in() {
+    on_another_host(|| {
+        let mut lan = Lan::create();
+        let direct = Ports::from([(Protocol::Udp, 9)]);
+        let rules = Rules { direct, hosts: [Ipv4Addr::new(192, 0, 2, 2)].into(), ..Rules::default() };
+        lan.tables.update(&format!("{TABLES}0"), &rules, &[]).unwrap();
+
+        for (ttl, expected) in
+            [(64, "192.0.2.2"), (255, "192.0.2.2"), (190, "192.88.99.4"), (222, "192.88.99.80")]
+        {
+            for (sender, expected) in [("192.0.2.2", expected), ("192.0.2.3", "192.0.2.3")] {
+                // Each flow has its own port.
+                let client = lan.namespace.run(|| UdpSocket::bind((sender, 1000 + ttl)).unwrap()).unwrap();
+                client.set_ttl(ttl.into()).unwrap();
+                client.send_to(&[0], "192.0.2.1:9").unwrap();
+                let (_, seen) = lan.server.recv_from(&mut [0]).unwrap();
+                assert_eq!(seen.ip().to_string(), expected, "{sender} {ttl}");
+            }
+        }
     });
 }

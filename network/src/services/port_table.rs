@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 
 use model::networks::Subnet;
+use model::networks::clients::{StandIn, private_ranges};
 use rustix::io::Errno;
 
 use super::directory::Backends;
@@ -75,6 +76,10 @@ impl PortTable {
             if handle.is_none() {
                 self.create(&mut transaction);
             }
+            // The relay's table may be older than this process.
+            if self.is_relay {
+                mark_public_clients(&mut transaction);
+            }
             transaction.update_set(HELD, &before, &routes.keys().copied().collect(), service_key);
             transaction.flush("ports");
             routes.iter().for_each(|(port, backends)| distribute(&mut transaction, *port, &backends.serving));
@@ -120,6 +125,17 @@ impl PortTable {
             transaction.rule("forward", |rule| rule.end(Verdict::Drop));
         }
     }
+}
+
+/// Tells the instance's host which of the connections that a relay masquerades are those of public clients.
+fn mark_public_clients(transaction: &mut Transaction<'_>) {
+    transaction.base_chain("clients", "filter", Hook::Forward, 1);
+    transaction.flush("clients");
+    transaction.rule("clients", |rule| rule.replies().end(Verdict::Return));
+    for range in private_ranges() {
+        transaction.rule("clients", |rule| rule.ipv4_sender(IPV4).in_range(range).end(Verdict::Return));
+    }
+    transaction.rule("clients", |rule| rule.set_ttl(StandIn::CONNECTIONS.ttl));
 }
 
 /// Adds a DNAT rule for each receiver. They match with probability 1/n, 1/(n-1), … 1, so each gets an equal share.

@@ -17,6 +17,7 @@ pub(crate) fn upstream(address: SocketAddr) -> Upstream {
         tls: None,
         load: Some(std::sync::Arc::new(UpstreamLoad::default())),
         options: Default::default(),
+        origin: None,
     }
 }
 

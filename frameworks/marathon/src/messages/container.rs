@@ -75,23 +75,36 @@ fn volume_to_wire(spec: &Spec, volume: &Volume, pull: bool) -> Option<v1::Volume
     Volume { image: Some(name), ..volume.clone() }.to_wire(pull)
 }
 
-/// The labels that tell the agent which mapped ports are for ingress or VIPs: those without a `hostPort` are internal,
-/// and those with `hostPort` 0 are firewalled, like all dynamic ports of a stack. Those behind a port that only their
-/// own host publishes are local.
+/// The labels that tell the agent which host ports are for ingress or VIPs. Those without a `hostPort` are internal, and
+/// so are dynamic ones behind a restricted route. Others with `hostPort` 0 are firewalled, like all dynamic ports of a
+/// stack. Those behind a port that only their own host publishes are local.
 pub(super) fn port_labels(launch: &Launch) -> Vec<(String, String)> {
     let spec = &launch.spec;
+    let restricted = spec.restricted_ports();
+    let default_routes = spec.default_route_ports();
     let mut internal = Vec::new();
     let mut firewalled = Vec::new();
     let mut local = Vec::new();
     for (index, (port, request)) in ports(launch).iter().zip(spec.host_ports()).enumerate() {
-        if !port.on_host || spec.is_on_host_network() {
+        if !port.on_host {
             continue;
         }
 
         let is_dynamic = request == PortRequest::Any;
+        let is_restricted = is_dynamic && restricted.contains(&index);
+        if spec.is_on_host_network() {
+            if is_restricted {
+                internal.push(port.number.to_string());
+            } else if default_routes.contains(&index) {
+                // The agent has to know the port, to give public clients their addresses.
+                firewalled.push(port.number.to_string());
+            }
+            continue;
+        }
+
         // Marathon: in a bridge network, `hostPort` defaults to 0.
         let is_backend = [PUBLISH_LABEL, INGRESS_ONLY_LABEL].iter().any(|key| port.labels.contains_key(*key));
-        if port.is_hidden || (is_dynamic && is_backend) {
+        if port.is_hidden || is_restricted || (is_dynamic && is_backend) {
             internal.push(port.number.to_string());
             let published = port.labels.get(PUBLISH_LABEL).and_then(|text| Publication::parse(text));
             if published.is_some_and(|published| published.address.is_some()) {
@@ -107,8 +120,9 @@ pub(super) fn port_labels(launch: &Launch) -> Vec<(String, String)> {
     let port_lists =
         [(INTERNAL_PORTS_LABEL, internal), (FIREWALLED_PORTS_LABEL, firewalled), (LOCAL_PORTS_LABEL, local)]
             .into_iter();
+    // An empty list tells the gateway that the restricted ports have fixed numbers.
     port_lists
-        .filter(|(_, ports)| !ports.is_empty())
+        .filter(|(key, ports)| !ports.is_empty() || (*key == INTERNAL_PORTS_LABEL && !restricted.is_empty()))
         .map(|(key, ports)| (key.to_owned(), ports.join(",")))
         .collect()
 }

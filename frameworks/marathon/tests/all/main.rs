@@ -36,6 +36,7 @@ mod resident;
 mod resident_data;
 mod restart_policies;
 mod restarts;
+mod restricted_ports;
 mod roles;
 mod rollbacks;
 mod room;

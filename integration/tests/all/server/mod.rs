@@ -4,6 +4,7 @@
 pub mod authentication;
 mod broken_release;
 mod certificates;
+mod client_addresses;
 pub mod downloads;
 mod firewalls;
 mod history;

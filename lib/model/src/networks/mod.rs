@@ -1,6 +1,7 @@
 //! Overlay and CNI networks: the interfaces that a container requests, and their validation.
 
 mod address;
+pub mod clients;
 
 use core::net::Ipv4Addr;
 use std::collections::BTreeSet;

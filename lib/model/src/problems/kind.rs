@@ -118,6 +118,7 @@ kinds! {
     PolicyLost = "policy_lost",
     PolicyViolation = "policy_violation",
     PortNotPublished = "port_not_published",
+    PortUnprotected = "port_unprotected",
     ProcessLimitNear = "process_limit_near",
     Rehearsal = "rehearsal",
     RemovedHostMayWrite = "removed_host_may_write",

@@ -1,9 +1,11 @@
 //! What the gateway makes of a task's labels: the port that a route leads to, and the route that gets an address.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::{EntryPoints, Exposure, Exposures, HostPattern, PathPattern, PortChoice, Problem};
+use super::{
+    EntryPoints, Exposure, Exposures, HostPattern, Middleware, PathPattern, PortChoice, Problem, RouteOptions,
+};
 
 /// A port in the definition of a task. Numbers that are not assigned yet are 0.
 #[derive(Clone, Copy, Debug, Default)]
@@ -63,6 +65,12 @@ impl TaskPorts<'_> {
             }
         }
     }
+
+    /// The position of the port that a route leads to; `None` also for a number that is used as it is.
+    fn position(&self, choice: &PortChoice) -> Option<usize> {
+        let is_unlisted = self.is_on_host_network && matches!(choice, PortChoice::Number(_));
+        if is_unlisted { None } else { choice.position(&self.ports) }
+    }
 }
 
 /// An address that one route serves.
@@ -98,6 +106,47 @@ impl Exposures {
                 self.close(problem(format!("the route for port {}", route.listen), &route.port));
             }
         }
+    }
+
+    /// Whether any route has a password or an allow list, or is closed.
+    pub fn controls_access(&self) -> bool {
+        let options = self.http.iter().map(|route| &route.options);
+        options.chain(self.tcp.iter().map(|route| &route.options)).any(RouteOptions::controls_access)
+    }
+
+    /// The positions of the ports that no route serves without a password or an allow list, although one leads there.
+    /// A service port doesn't count as an open route, since every app gets one.
+    pub fn restricted_ports(&self, ports: &TaskPorts<'_>) -> BTreeSet<usize> {
+        let mut restricted = BTreeSet::new();
+        let mut open = BTreeSet::new();
+        for (address, route) in self.by_address() {
+            let options = &route.options;
+            let redirects = (options.redirects_to_https && !address.is_encrypted)
+                || options.middlewares.iter().any(|step| matches!(step, Middleware::Redirect { .. }));
+            if options.controls_access() {
+                restricted.extend(ports.position(&route.port));
+            } else if !redirects {
+                open.extend(ports.position(&route.port));
+            }
+        }
+        for route in &self.tcp {
+            if route.options.controls_access() {
+                restricted.extend(ports.position(&route.port));
+            } else if route.is_named {
+                open.extend(ports.position(&route.port));
+            }
+        }
+        &restricted - &open
+    }
+
+    /// The service ports at which clients would get around the restrictions of a port.
+    pub fn bypassing_service_ports(&self, ports: &TaskPorts<'_>) -> Vec<u16> {
+        let restricted = self.restricted_ports(ports);
+        let is_restricted =
+            |port| ports.position(port).is_some_and(|position| restricted.contains(&position));
+        let bypasses =
+            self.tcp.iter().filter(|route| !route.options.controls_access() && is_restricted(&route.port));
+        bypasses.map(|route| route.listen).collect()
     }
 
     /// The route of each address, which may be closed. Of several routes for one address, the first wins.

@@ -179,7 +179,7 @@ pub async fn serve_on<H, F, B>(
                 let _place = place;
                 let Ok(mut stream) = accepted.attach() else { return };
                 let Some(peer) = proxy_protocol.read_client(&mut stream, peer).await else { return };
-                let Some(stream) = diversion.offer(stream).await else { return };
+                let Some(stream) = diversion.offer(stream, peer).await else { return };
                 if let Some((stream, tls_peer)) = accept_tls(tls, stream, peer, handshake_runtime).await {
                     let connection = table.open(permit, peer, tls_peer);
                     serve_connection(stream, connection, handler, watcher, settings).await;

@@ -126,11 +126,16 @@ impl Expressions<'_, '_> {
             return self.compare(is_negated, &first[..common.max(1)]);
         }
 
+        self.compare_range(is_negated, &first, &last)
+    }
+
+    /// Matches if register 1 is in an inclusive range, or, with `is_negated`, if it isn't.
+    fn compare_range(&mut self, is_negated: bool, first: &[u8], last: &[u8]) -> &mut Self {
         let operator = if is_negated { NFT_RANGE_NEQ } else { NFT_RANGE_EQ };
         self.push("range", |to| {
             to.big(NFTA_RANGE_SREG, NFT_REG_1).big(NFTA_RANGE_OP, operator);
-            to.nest(NFTA_RANGE_FROM_DATA, |data| _ = data.bytes(NFTA_DATA_VALUE, &first))
-                .nest(NFTA_RANGE_TO_DATA, |data| _ = data.bytes(NFTA_DATA_VALUE, &last));
+            to.nest(NFTA_RANGE_FROM_DATA, |data| _ = data.bytes(NFTA_DATA_VALUE, first))
+                .nest(NFTA_RANGE_TO_DATA, |data| _ = data.bytes(NFTA_DATA_VALUE, last));
         })
     }
 
@@ -494,13 +499,17 @@ impl Expressions<'_, '_> {
 
     /// Clears the other bits of register 1.
     pub(crate) fn mask(&mut self, bits: &[u8]) -> &mut Self {
-        let zeros = vec![0; bits.len()];
+        self.mask_and_flip(bits, &vec![0; bits.len()])
+    }
+
+    /// Clears the other bits of register 1, and then inverts those in `flipped`.
+    fn mask_and_flip(&mut self, bits: &[u8], flipped: &[u8]) -> &mut Self {
         self.push("bitwise", |to| {
             to.big(NFTA_BITWISE_SREG, NFT_REG_1)
                 .big(NFTA_BITWISE_DREG, NFT_REG_1)
                 .big(NFTA_BITWISE_LEN, u32::try_from(bits.len()).unwrap_or(u32::MAX));
             to.nest(NFTA_BITWISE_MASK, |mask| _ = mask.bytes(NFTA_DATA_VALUE, bits))
-                .nest(NFTA_BITWISE_XOR, |xor| _ = xor.bytes(NFTA_DATA_VALUE, &zeros));
+                .nest(NFTA_BITWISE_XOR, |xor| _ = xor.bytes(NFTA_DATA_VALUE, flipped));
         })
     }
 
@@ -534,9 +543,58 @@ impl Expressions<'_, '_> {
             .push("meta", |to| _ = to.big(NFTA_META_KEY, NFT_META_MARK).big(NFTA_META_SREG, NFT_REG_1));
     }
 
-    /// Replaces the sender's address (SNAT). Only in tables of IPv4.
+    /// Replaces the sender's address (SNAT). Only for IPv4 packets.
     pub(crate) fn send_from(&mut self, address: Ipv4Addr) {
         self.immediate(NFT_REG_1, &address.octets()).nat(NFT_NAT_SNAT, IPV4, None);
+    }
+
+    /// Matches IPv4 packets whose TTL is in an inclusive range. Only in tables of both families.
+    pub(crate) fn has_ttl(&mut self, range: (u8, u8)) -> &mut Self {
+        self.family(IPV4).payload(payload::IPV4_TTL, NFT_REG_1).compare_range(false, &[range.0], &[range.1])
+    }
+
+    /// Matches packets whose priority has any of these bits.
+    pub(crate) fn has_priority_bits(&mut self, bits: u32) -> &mut Self {
+        self.meta(NFT_META_PRIORITY, NFT_REG_1).mask(&bits.to_ne_bytes()).compare(true, &[0; 4])
+    }
+
+    /// Writes register 1 to the IPv4 header, and updates the checksums. `flags` says whether TCP's and UDP's cover it.
+    fn write_header(&mut self, part: Payload, flags: u32) {
+        self.push("payload", |to| {
+            to.big(NFTA_PAYLOAD_SREG, NFT_REG_1)
+                .big(NFTA_PAYLOAD_BASE, part.base)
+                .big(NFTA_PAYLOAD_OFFSET, part.offset)
+                .big(NFTA_PAYLOAD_LEN, part.length)
+                .big(NFTA_PAYLOAD_CSUM_TYPE, NFT_PAYLOAD_CSUM_INET)
+                .big(NFTA_PAYLOAD_CSUM_OFFSET, payload::IPV4_CHECKSUM.offset)
+                .big(NFTA_PAYLOAD_CSUM_FLAGS, flags);
+        });
+    }
+
+    /// Sets the TTL. Only in tables of IPv4.
+    pub(crate) fn set_ttl(&mut self, ttl: u8) {
+        // Checksums are updated in words of two bytes.
+        let word = Payload { length: 2, ..payload::IPV4_TTL };
+        self.payload(word, NFT_REG_1).mask_and_flip(&[0, 0xff], &[ttl, 0]).write_header(word, 0);
+    }
+
+    /// Writes 0.0.0.0 as the sender of one IPv4 packet. Only in tables of both families.
+    pub(crate) fn clear_sender(&mut self) {
+        self.family(IPV4)
+            .immediate(NFT_REG_1, &[0; 4])
+            .write_header(payload::IPV4_SOURCE, NFT_PAYLOAD_L4CSUM_PSEUDOHDR);
+    }
+
+    /// Sets bits in the sender of one IPv4 packet. Only in tables of both families.
+    pub(crate) fn set_sender_bits(&mut self, bits: u32) {
+        self.ipv4_sender(INET)
+            .mask_and_flip(&(!bits).to_be_bytes(), &bits.to_be_bytes())
+            .write_header(payload::IPV4_SOURCE, NFT_PAYLOAD_L4CSUM_PSEUDOHDR);
+    }
+
+    /// Gives a whole connection the sender that was written to its first packet (SNAT). Only in tables of both families.
+    pub(crate) fn keep_written_sender(&mut self) {
+        self.ipv4_sender(INET).nat(NFT_NAT_SNAT, IPV4, None);
     }
 
     /// Lowers the maximum segment size that a TCP handshake announces.

@@ -29,6 +29,8 @@ pub(crate) const MAC_SOURCE: Payload = Payload { base: NFT_PAYLOAD_LL_HEADER, of
 
 pub(crate) const IPV4_VERSION_AND_LENGTH: Payload =
     Payload { base: NFT_PAYLOAD_NETWORK_HEADER, offset: 0, length: 1 };
+pub(crate) const IPV4_TTL: Payload = Payload { base: NFT_PAYLOAD_NETWORK_HEADER, offset: 8, length: 1 };
+pub(crate) const IPV4_CHECKSUM: Payload = Payload { base: NFT_PAYLOAD_NETWORK_HEADER, offset: 10, length: 2 };
 pub(crate) const IPV4_PROTOCOL: Payload = Payload { base: NFT_PAYLOAD_NETWORK_HEADER, offset: 9, length: 1 };
 pub(crate) const IPV4_SOURCE: Payload = Payload { base: NFT_PAYLOAD_NETWORK_HEADER, offset: 12, length: 4 };
 pub(crate) const IPV4_DESTINATION: Payload =

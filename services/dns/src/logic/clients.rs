@@ -2,18 +2,12 @@
 
 use core::net::IpAddr;
 
+use model::networks::clients::is_private;
+
 /// Whether a client is on a private network, or has the address of one of the agents.
 pub fn is_internal(client: IpAddr, mut agents: impl Iterator<Item = IpAddr>) -> bool {
     let client = client.to_canonical();
-    let is_private = match client {
-        IpAddr::V4(ip) => {
-            // RFC 6598: 100.64.0.0/10, which VPNs and clouds use as well.
-            let is_shared = matches!(ip.octets(), [100, 64..=127, ..]);
-            ip.is_private() || ip.is_link_local() || is_shared
-        }
-        IpAddr::V6(ip) => ip.is_unique_local() || ip.is_unicast_link_local(),
-    };
-    is_private || client.is_loopback() || agents.any(|agent| agent == client)
+    is_private(client) || agents.any(|agent| agent == client)
 }
 
 #[cfg(test)]

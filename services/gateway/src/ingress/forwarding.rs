@@ -1,6 +1,6 @@
 //! Takes a request that has passed the rules of its route to an instance, and lets it wait if there is none.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -8,6 +8,7 @@ use std::time::Instant;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use http::Response;
+use model::networks::clients::StandIn;
 use security::cookies;
 use serving::body::Body;
 use serving::server::ConnectionHandle;
@@ -26,14 +27,17 @@ pub(super) struct Visit<'a> {
     pub(super) client: &'a ClientInfo,
     /// The instances that its cookies name, if the route is sticky.
     pub(super) sticky_cookies: Vec<String>,
+    /// Set for a public client of a default route. The apps of other routes see the gateway's address.
+    pub(super) public_address: Option<IpAddr>,
 }
 
-fn upstream(route: &Route, instance: &Instance) -> Upstream {
+fn upstream(route: &Route, instance: &Instance, visit: &Visit<'_>) -> Upstream {
     Upstream {
         address: instance.address,
         tls: route.options.is_app_encrypted.then(|| instance.address.ip().to_string()),
         load: Some(instance.load.clone()),
         options: route.options.upstream,
+        origin: visit.public_address.map(|client| instance.origin(client, StandIn::REQUESTS)),
     }
 }
 
@@ -50,7 +54,8 @@ impl Handler {
         let pinned = self.proxy.pinned(visit.connection, visit.client);
         let pinned = pinned.into_iter().filter_map(|address| route.instances.cookie_at(address));
         let instances = route.instances.choose(pinned.chain(visit.sticky_cookies.iter().map(String::as_str)));
-        let upstreams: Vec<Upstream> = instances.iter().map(|instance| upstream(route, instance)).collect();
+        let upstreams: Vec<Upstream> =
+            instances.iter().map(|instance| upstream(route, instance, visit)).collect();
 
         *used_instance = upstreams.first().map(|upstream| upstream.address);
         let mut response =
@@ -126,7 +131,11 @@ impl Handler {
 
             let mut probes = FuturesUnordered::new();
             for instance in route.instances.choose(std::iter::empty()) {
-                probes.push(instance.probe.wait_until_open(&self.proxy, upstream(&route, instance), since));
+                probes.push(instance.probe.wait_until_open(
+                    &self.proxy,
+                    upstream(&route, instance, visit),
+                    since,
+                ));
             }
             tokio::select! {
                 Some(()) = probes.next() => return,

@@ -102,6 +102,7 @@ impl Handler {
         paths::resolve(request.uri_mut());
         let matched = self.find_route(&request, connection, &client, app_port).transpose();
         let is_routed_by_path = matched.is_some() && app_port.is_none();
+        let public_address = if matched.is_none() { client.public_address() } else { None };
         let found = match matched {
             Some(found) => found,
             None => {
@@ -172,7 +173,7 @@ impl Handler {
 
         let sticky_cookies =
             if options.is_sticky { sticky::instances(&route.app, request.headers()) } else { Vec::new() };
-        let visit = Visit { connection, client: &client, sticky_cookies };
+        let visit = Visit { connection, client: &client, sticky_cookies, public_address };
         let response = match self.send(route, Unsent::New(request), &visit, &mut recording.instance).await {
             Ok(response) => response,
             // Boxed, since few requests get here.

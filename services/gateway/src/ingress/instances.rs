@@ -1,14 +1,16 @@
 //! An app's instances, and load balancing between them.
 
-use std::net::SocketAddr;
-use std::sync::Arc;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use discovery::TaskKey;
+use model::networks::clients::StandIn;
 
 use super::load::UpstreamLoad;
 use super::outcomes::InstanceFailures;
 use super::waiting::PortProbe;
+use crate::proxy::Origin;
 
 /// Maximum number of instances that a request is tried on.
 const MAX_ATTEMPTS: usize = 3;
@@ -22,6 +24,8 @@ pub(super) struct Instance {
     pub(super) load: Arc<UpstreamLoad>,
     pub(super) failures: InstanceFailures,
     pub(super) probe: PortProbe,
+    /// Whether it runs on the gateway's host.
+    is_local: OnceLock<bool>,
 }
 
 impl Instance {
@@ -35,7 +39,14 @@ impl Instance {
             load: Arc::default(),
             failures: InstanceFailures::default(),
             probe: PortProbe::default(),
+            is_local: OnceLock::new(),
         }
+    }
+
+    /// How a public client of a default route appears to this instance.
+    pub(super) fn origin(&self, public_client: IpAddr, stand_in: StandIn) -> Origin {
+        let is_local = *self.is_local.get_or_init(|| serving::address::is_own(self.address.ip()));
+        Origin::new(public_client, is_local, stand_in)
     }
 }
 

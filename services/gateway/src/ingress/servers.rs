@@ -88,7 +88,7 @@ impl Servers {
         };
 
         let router = handler.default_router.clone();
-        let diversion = Diversion::new(move |stream| router.clone().divert(stream));
+        let diversion = Diversion::new(move |stream, peer| router.clone().divert(stream, peer));
         let workers = handler.proxy.settings().workers.clone();
 
         // Boxed: otherwise idle connections would reserve memory for the future of a request.

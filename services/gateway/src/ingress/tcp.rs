@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use background::JoinSet;
+use model::networks::clients::StandIn;
 use serving::problems::{self, Problem, ProblemKind};
 use serving::server::ProxyProtocol;
 use tokio::net::{TcpListener, TcpStream};
@@ -18,6 +19,7 @@ use tokio::time::{sleep, timeout};
 use super::routes::{Route, RoutingTable};
 use super::servers::Servers;
 use super::sockets;
+use crate::proxy::{Origin, connect_from};
 
 /// Maximum concurrent connections, and the length of the accept queue.
 const MAX_CONNECTIONS: usize = 10_000;
@@ -186,15 +188,17 @@ async fn accept(port: u16, listener: Arc<TcpListener>, accepted: mpsc::Sender<Ac
 /// Reads the PROXY header of a connection, if it needs one, and relays the rest.
 async fn pass_on(mut client: TcpStream, peer: SocketAddr, proxy_protocol: ProxyProtocol, route: Arc<Route>) {
     if proxy_protocol.read_client(&mut client, peer).await.is_some() {
-        relay(client, &route).await;
+        relay(client, &route, None).await;
     }
 }
 
-/// Proxies a connection to an instance until both sides have closed it.
-pub(super) async fn relay(mut client: TcpStream, route: &Route) {
+/// Proxies a connection to an instance until both sides have closed it. With a `public_address`, the instance doesn't
+/// see the gateway's.
+pub(super) async fn relay(mut client: TcpStream, route: &Route, public_address: Option<IpAddr>) {
     for instance in route.instances.choose(std::iter::empty()) {
         let _open = instance.load.begin();
-        match connect(instance.address).await {
+        let origin = public_address.map(|address| instance.origin(address, StandIn::CONNECTIONS));
+        match connect(origin, instance.address).await {
             Ok(mut app) => {
                 // Without this option the connection is only slower.
                 let _ = client.set_nodelay(true);
@@ -211,8 +215,8 @@ pub(super) async fn relay(mut client: TcpStream, route: &Route) {
     }
 }
 
-async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
-    let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
+async fn connect(origin: Option<Origin>, address: SocketAddr) -> io::Result<TcpStream> {
+    let stream = timeout(CONNECT_TIMEOUT, connect_from(origin, address)).await??;
     stream.set_nodelay(true)?;
     serving::server::notice_lost_peer(&stream);
     Ok(stream)

@@ -72,6 +72,6 @@ impl Operators {
             ServerName::Chronos => SocketAddr::new(cluster.master().await?.ip(), cluster.chronos_port),
         };
         let tls = self.logins.is_encrypted.then(|| address.ip().to_string());
-        Ok(Some(Upstream { address, tls, load: None, options: Default::default() }))
+        Ok(Some(Upstream { address, tls, load: None, options: Default::default(), origin: None }))
     }
 }

@@ -51,7 +51,13 @@ impl Master {
         let address = leader.ok_or_else(missing)?;
         let name = self.name.as_ref().filter(|name| name.port == address.port());
         let tls = || name.map_or_else(|| address.ip().to_string(), |name| name.host.clone());
-        Ok(Upstream { address, tls: self.is_encrypted.then(tls), load: None, options: Default::default() })
+        Ok(Upstream {
+            address,
+            tls: self.is_encrypted.then(tls),
+            load: None,
+            options: Default::default(),
+            origin: None,
+        })
     }
 
     /// The leader's address for other clients.
@@ -123,6 +129,7 @@ fn upstreams(name: &ServerAddress, addresses: impl IntoIterator<Item = SocketAdd
         tls: tls.clone(),
         load: Some(Arc::default()),
         options: Default::default(),
+        origin: None,
     };
     addresses.into_iter().map(upstream).collect()
 }

@@ -92,7 +92,8 @@ impl Services {
             .or_insert_with(|| former.loads.get(&address).cloned().unwrap_or_default());
         let is_encrypted = label("DCOS_SERVICE_SCHEME") == Some("https");
         let tls = is_encrypted.then(|| address.ip().to_string());
-        let upstream = Upstream { address, tls, load: Some(load.clone()), options: Default::default() };
+        let upstream =
+            Upstream { address, tls, load: Some(load.clone()), options: Default::default(), origin: None };
 
         let service = self.by_name.entry(name.to_owned()).or_default();
         if service.status != Some(status) {

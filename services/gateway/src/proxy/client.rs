@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use http::HeaderMap;
+use model::networks::clients::is_private;
 use security::TlsPeer;
 use serving::server::ConnectionHandle;
 
@@ -24,6 +25,13 @@ impl From<&ConnectionHandle> for ClientInfo {
     fn from(connection: &ConnectionHandle) -> ClientInfo {
         let is_encrypted = *connection.tls_peer() != TlsPeer::Unknown;
         ClientInfo { address: connection.peer().ip().to_canonical(), is_encrypted, proxy: None }
+    }
+}
+
+impl ClientInfo {
+    /// The public address from which the request has come, if any: that of the trusted proxy, or else the client's.
+    pub fn public_address(&self) -> Option<IpAddr> {
+        self.proxy.into_iter().chain([self.address]).find(|address| !is_private(*address))
     }
 }
 
@@ -81,6 +89,21 @@ fn parse_address(entry: &[u8]) -> Option<IpAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn request_is_public_if_its_client_or_its_proxy_is() {
+        for (address, proxy, expected) in [
+            ("192.168.1.7", None, None),
+            ("fd00::7", Some("100.64.0.1"), None),
+            ("2001:db8::7", None, Some("2001:db8::7")),
+            ("203.0.113.7", Some("10.0.0.1"), Some("203.0.113.7")),
+            ("10.0.0.7", Some("198.51.100.1"), Some("198.51.100.1")),
+        ] {
+            let parse = |text: &str| text.parse::<IpAddr>().unwrap();
+            let client = ClientInfo { address: parse(address), is_encrypted: false, proxy: proxy.map(parse) };
+            assert_eq!(client.public_address(), expected.map(parse), "{address}");
+        }
+    }
 
     #[test]
     fn only_trusted_proxies_can_set_the_client_address() {

@@ -16,7 +16,6 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use security::Stream;
 use serving::server::notice_lost_peer;
-use tokio::net::TcpStream;
 use tokio::task::unconstrained;
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
@@ -24,7 +23,7 @@ use super::answer::Received;
 use super::body::{OutgoingBody, Progress, discard, poll_timeout};
 use super::error::{SendError, UpstreamError};
 use super::pool::Shard;
-use super::{ProxySettings, Upstream};
+use super::{Origin, ProxySettings, Upstream, connect_from};
 use crate::ingress::OpenRequest;
 
 /// Largest head of a response in bytes, and largest part of a body that is read at a time.
@@ -42,6 +41,7 @@ pub(super) struct Connection {
     address: SocketAddr,
     /// Name by which the server's certificate was verified.
     tls: Option<String>,
+    origin: Option<Origin>,
     sender: SendRequest<OutgoingBody>,
     /// `None` once the connection is closed.
     driver: Option<Driver>,
@@ -86,7 +86,7 @@ impl From<TrySendError<Request<OutgoingBody>>> for SendError {
 /// Opens a TCP connection, with TLS if the server expects that.
 pub(super) async fn connect(upstream: &Upstream, settings: &ProxySettings) -> Result<Stream, UpstreamError> {
     let connecting = async {
-        let stream = TcpStream::connect(upstream.address).await?;
+        let stream = connect_from(upstream.origin, upstream.address).await?;
         stream.set_nodelay(true)?;
         notice_lost_peer(&stream);
         match (&upstream.tls, &settings.tls) {
@@ -132,6 +132,7 @@ impl Connection {
         Ok(Box::new(Connection {
             address: upstream.address,
             tls: upstream.tls.clone(),
+            origin: upstream.origin,
             sender,
             driver: Some(driver),
             waker: task.clone().into(),
@@ -263,9 +264,9 @@ impl Connection {
         self.address
     }
 
-    /// Whether this is a connection to that server.
+    /// Whether this is a connection to that server, from the same origin.
     pub(super) fn leads_to(&self, upstream: &Upstream) -> bool {
-        self.address == upstream.address && self.tls == upstream.tls
+        self.address == upstream.address && self.tls == upstream.tls && self.origin == upstream.origin
     }
 
     /// Time since the last response.

@@ -428,6 +428,7 @@ mod tests {
                 tls: tls.map(str::to_owned),
                 load: None,
                 options: Default::default(),
+                origin: None,
             };
             let mut headers = HeaderMap::new();
             set_host(&mut headers, &upstream);

@@ -16,6 +16,7 @@ mod failover;
 mod headers;
 mod http2;
 mod lost_host;
+mod origin;
 mod pool;
 mod private;
 mod retry;
@@ -46,6 +47,7 @@ use upgrade::Upgrade;
 pub(crate) use client::{ClientInfo, TrustedProxies};
 pub(crate) use error::{FailureCause, FailureKind};
 pub(crate) use failover::Failover;
+pub(crate) use origin::{Origin, connect_from};
 pub(crate) use pool::Statistics;
 pub(crate) use routing::labels::{MAX_RESPONSE_TIMEOUT, UpstreamOptions};
 
@@ -58,6 +60,8 @@ pub(crate) struct Upstream {
     /// Counts open requests and failed connections.
     pub load: Option<Arc<UpstreamLoad>>,
     pub options: UpstreamOptions,
+    /// Set if the server must not see the gateway's address. Only for HTTP/1.1.
+    pub origin: Option<Origin>,
 }
 
 /// In a response's extensions: the index of the upstream server that has sent it, if there were several.

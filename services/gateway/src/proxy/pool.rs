@@ -129,9 +129,11 @@ impl Shard {
     pub(super) fn put(&self, connection: Box<Connection>) {
         let mut idle = lock(&self.idle);
         let connections = idle.entry(connection.address()).or_default();
-        if connections.len() < MAX_IDLE {
-            connections.push(connection);
+        // The oldest one goes: it may be for an origin that never returns.
+        if connections.len() >= MAX_IDLE {
+            connections.remove(0);
         }
+        connections.push(connection);
     }
 
     /// The servers with an idle connection.

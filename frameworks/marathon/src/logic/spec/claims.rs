@@ -37,10 +37,16 @@ impl Spec {
             // A port without TCP is listed as 0, so that the others keep their positions.
             let number = |(number, port): (u16, v1::Port)| {
                 let has_tcp = port.protocol().split(',').any(|protocol| protocol == "tcp");
-                (if has_tcp { number } else { 0 }).to_string()
+                if has_tcp { number } else { 0 }
             };
-            let numbers: Vec<String> = self.service_ports().zip(self.app_ports()).map(number).collect();
-            labels.insert(SERVICE_PORTS.to_owned(), numbers.join(","));
+            let mut numbers: Vec<u16> = self.service_ports().zip(self.app_ports()).map(number).collect();
+            labels.insert(SERVICE_PORTS.to_owned(), list(&numbers));
+
+            // Traefik's restrictions don't apply to a service port, so it stays closed.
+            let routes = routing::labels::read(&labels, "*");
+            let bypasses = routes.bypassing_service_ports(&self.gateway_ports(0, &[]));
+            numbers.iter_mut().filter(|number| bypasses.contains(number)).for_each(|number| *number = 0);
+            labels.insert(SERVICE_PORTS.to_owned(), list(&numbers));
         }
         labels
     }
@@ -93,6 +99,10 @@ impl Spec {
         }
         claimed
     }
+}
+
+fn list(ports: &[u16]) -> String {
+    ports.iter().map(u16::to_string).collect::<Vec<_>>().join(",")
 }
 
 fn port(protocol: &str, labels: &Labels) -> v1::Port {

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::services::{PUBLISH_LABEL, STACK_LABEL, searches_stack};
 use model::virtual_addresses;
+use routing::default_route::DefaultRoutes;
 use routing::labels::{self, Exposures, PortChoice, TaskPort, TaskPorts};
 
 use super::{HealthCheck, Spec};
@@ -111,6 +112,28 @@ impl Spec {
             all.push(routes);
         }
         all
+    }
+
+    /// The indexes of the ports to which only routes with a password or an allow list lead, at any gateway.
+    pub(crate) fn restricted_ports(&self) -> BTreeSet<usize> {
+        let mut restricted = BTreeSet::new();
+        for (index, task) in self.named_tasks().iter().enumerate() {
+            let first = self.pod.as_ref().map_or(0, |pod| pod.endpoints_of(index).start);
+            let positions = labels::read(&task.labels, "*").restricted_ports(&self.gateway_ports(index, &[]));
+            restricted.extend(positions.into_iter().map(|position| first + position));
+        }
+        &restricted - &self.default_route_ports()
+    }
+
+    /// The indexes of the ports to which default routes lead.
+    pub(crate) fn default_route_ports(&self) -> BTreeSet<usize> {
+        let mut indexes = BTreeSet::new();
+        for (index, task) in self.tasks().enumerate() {
+            let first = self.pod.as_ref().map_or(0, |pod| pod.endpoints_of(index).start);
+            let routes = DefaultRoutes::read(task.map_or(&self.labels, |container| &container.labels));
+            indexes.extend(routes.indexes.into_values().map(|position| first.saturating_add(position)));
+        }
+        indexes
     }
 
     /// The TCP ports on which an instance should listen for clients of the host ports that its definition asks for.

@@ -36,7 +36,7 @@ fn name_ports(ports: &BTreeSet<u16>) -> String {
     format!("{} {}", if ports.len() == 1 { "port" } else { "ports" }, numbers.join(", "))
 }
 
-/// The note on new default routes. An allow list in a project's own proxy would take every client for a local one.
+/// The note on new default routes, for a proxy that tells clients apart by their addresses.
 fn describe_shared(apps: &[&Object], snapshot: &Snapshot) -> Option<String> {
     let mut ports = BTreeSet::new();
     for app in apps {
@@ -50,8 +50,9 @@ fn describe_shared(apps: &[&Object], snapshot: &Snapshot) -> Option<String> {
 
     (!ports.is_empty()).then(|| {
         format!(
-            "sharing {} with the ingress hides the client's address; if the service needs it, give the servers \
-             --ingress_http_port=20080 --ingress_https_port=20443, and then run `up` with --force_recreate",
+            "sharing {} with the ingress keeps only a public IPv4 client's address, and only on the server that it \
+             has reached; if the service needs every address, give the servers --ingress_http_port=20080 \
+             --ingress_https_port=20443, and then run `up` with --force_recreate",
             name_ports(&ports)
         )
     })

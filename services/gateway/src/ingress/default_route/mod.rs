@@ -17,6 +17,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use locking::lock;
+use model::networks::clients::is_private;
 use serving::problems::{Problem, ProblemKind};
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, watch};
@@ -144,7 +145,7 @@ impl DefaultRouter {
     }
 
     /// Passes a new connection of the HTTPS port through to the default route, or else returns it unread.
-    pub(super) async fn divert(self: Arc<Self>, client: TcpStream) -> Option<TcpStream> {
+    pub(super) async fn divert(self: Arc<Self>, client: TcpStream, peer: SocketAddr) -> Option<TcpStream> {
         let has_route = self.route_in(&self.routes.borrow(), true).is_some();
         if !has_route {
             return Some(client);
@@ -160,9 +161,10 @@ impl DefaultRouter {
             return Some(client);
         }
         let _permit = self.connections.try_acquire().ok()?;
+        let public_address = (!is_private(peer.ip())).then_some(peer.ip());
         // A browser would otherwise keep using this connection after the name has got a route.
         tokio::select! {
-            () = tcp::relay(client, &route) => {}
+            () = tcp::relay(client, &route, public_address) => {}
             () = self.wait_until_taken(&name, &route) => {}
         }
         None
