@@ -3,7 +3,6 @@
 use clap::{ArgMatches, Command};
 use command_line::flags::{FlagSet, Flags, all_values, repeatable};
 use command_line::invocation::CommandResult;
-use command_line::print;
 use compose::Options;
 
 use super::{redundant, services_argument, switch};
@@ -32,7 +31,7 @@ pub(super) fn describe(command: Command) -> Command {
             switch("quiet", "Print less of the builder's output").short('q'),
             switch("push", "Also push the images, with the tag latest"),
             switch("with_dependencies", "Also build the dependencies of the named services"),
-            repeatable("build_arg", "NAME=VALUE", "A build argument for this command only; repeatable"),
+            repeatable("build_arg", "NAME=VALUE", "A build argument; repeatable. `up` deploys this build until you give --build"),
         ])
         .args(redundant(["force_rm", "parallel"]))
         .arg(services_argument())
@@ -40,11 +39,6 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> CommandResult {
     let arguments = all_values(matches, "build_arg");
-    if !arguments.is_empty() {
-        print::note(
-            "tepui: warning: `up` builds services without `image` again, without --build_arg; `up --no_build` deploys this build",
-        );
-    }
     let switches = ["no_cache", "pull", "quiet"].into_iter().filter(|name| matches.get_flag(name));
     let switches = switches.map(|name| format!("--{}", name.replace('_', "-")));
     let request = Request {
@@ -52,6 +46,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         with_dependencies: matches.get_flag("with_dependencies"),
         push: matches.get_flag("push"),
         flags: switches.chain(arguments.iter().map(|pair| format!("--build-arg={pair}"))).collect(),
+        has_arguments: !arguments.is_empty(),
     };
     build_only::execute(flags, options.clone(), &request)
 }

@@ -27,12 +27,15 @@ pub(crate) struct Request {
     pub push: bool,
     /// Added to the flags of each build.
     pub flags: Vec<String>,
+    /// Whether those have `--build-arg`.
+    pub has_arguments: bool,
 }
 
 pub(crate) fn execute(flags: &Flags, project: compose::Options, request: &Request) -> CommandResult {
     let mut building = build::read_flags(flags)?;
     building.is_wanted = Some(true);
     building.keeps_results = true;
+    building.has_arguments = request.has_arguments;
 
     let named = request.services.clone();
     let source = files::read(project, &named)?;

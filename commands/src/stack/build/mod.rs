@@ -210,7 +210,7 @@ async fn build<'a>(
         (builder.build(&request, directories[0].path()).await?, format!("built with {}", builder.name()))
     };
     if !kept_tags.is_empty() {
-        prebuilt::remember(project, group, builder.0, wanted);
+        prebuilt::remember(project, group, builder.0, wanted, building.has_arguments);
     }
 
     let content = if cluster_images::split(repository).is_some() {

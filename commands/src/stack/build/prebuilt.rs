@@ -56,13 +56,25 @@ fn save(project: &Project, results: &Results) -> anyhow::Result<()> {
 }
 
 /// Lists builds that have got their [`tag`].
-pub(super) fn remember(project: &Project, builds: &[&Build], builder: Builder, platform: Option<&String>) {
+pub(super) fn remember(
+    project: &Project,
+    builds: &[&Build],
+    builder: Builder,
+    platform: Option<&String>,
+    has_arguments: bool,
+) {
     let time = jiff::Timestamp::now().as_second();
     let mut results = load(project);
     for build in builds {
         if let Some(recipe) = recipe(project, &build.service) {
-            let result =
-                Prebuilt { recipe, builder, platform: platform.cloned(), time, deployed: BTreeSet::new() };
+            let result = Prebuilt {
+                recipe,
+                builder,
+                platform: platform.cloned(),
+                time,
+                deployed: BTreeSet::new(),
+                has_arguments,
+            };
             results.insert(build.service.clone(), result);
         }
     }
@@ -84,7 +96,10 @@ pub(crate) async fn undeployed(
     let mut results = load(project);
     results.retain(|service, result| {
         selected.contains(service.as_str())
-            && project.services.get(service).is_some_and(|node| takes_prebuilt(options, node))
+            && project
+                .services
+                .get(service)
+                .is_some_and(|node| takes_prebuilt(options, node, result.has_arguments))
             && !result.deployed.contains(&stack)
             && recipe(project, service).as_ref() == Some(&result.recipe)
     });
@@ -97,17 +112,21 @@ pub(crate) async fn undeployed(
     Ok(results)
 }
 
-/// Notes that the selected services were deployed after their builds.
+/// Notes that the selected services were deployed after their builds. Compose: a build with `--build_arg` stays in use
+/// until the next one is requested.
 pub(crate) fn mark_deployed(project: &Project, options: &Options) -> anyhow::Result<()> {
     let mut results = load(project);
     if results.is_empty() || options.selection.no_recreate {
         return Ok(());
     }
 
+    let now = jiff::Timestamp::now().as_second();
     for service in options.selection.resolve(project)? {
-        if let Some(result) = results.get_mut(service)
-            && !options.building.skips(service)
-        {
+        let Some(result) = results.get_mut(service) else { continue };
+        if result.has_arguments && options.building.prebuilt.contains_key(service) {
+            // Otherwise this deploy would supersede it.
+            result.time = now;
+        } else if !options.building.skips(service) {
             result.deployed.insert(stack_name(&project.name));
         }
     }

@@ -51,6 +51,9 @@ pub struct Prebuilt {
     pub time: i64,
     /// The stacks to which this directory has deployed the service since.
     pub deployed: BTreeSet<String>,
+    /// Whether it was built with `--build_arg`, so that `up` can't repeat the build.
+    #[serde(default)]
+    pub has_arguments: bool,
 }
 
 impl Prebuilt {
@@ -75,6 +78,8 @@ pub struct Building {
     pub prebuilt: BTreeMap<String, Prebuilt>,
     /// Whether the results are kept for a later command.
     pub keeps_results: bool,
+    /// See [`Prebuilt::has_arguments`].
+    pub has_arguments: bool,
     /// The new images by repository, once they are made.
     pub made: Option<BTreeMap<String, String>>,
 }
@@ -92,14 +97,14 @@ impl Building {
 }
 
 /// Whether a command takes the result of `compose build` for a service, if there is one.
-pub fn takes_prebuilt(options: &Options, service: &Node) -> bool {
+pub fn takes_prebuilt(options: &Options, service: &Node, has_arguments: bool) -> bool {
     let is_pullable = service.text("image").is_some() && service.text("pull_policy") != Some("build");
     match options.building.is_wanted {
         _ if is_pullable && options.pull => false,
         Some(true) => false,
         // Compose: `up --no-build` runs the last build. Its `run` has no such flag, and here that means the deployed code.
         Some(false) => !options.is_one_off,
-        None => is_pullable,
+        None => is_pullable || has_arguments,
     }
 }
 
@@ -313,8 +318,18 @@ mod tests {
             let building = Building { is_wanted, ..Building::default() };
             let options = Options { pull, building, is_one_off, ..Options::default() };
             let taken: Vec<bool> =
-                services[0].items().iter().map(|node| takes_prebuilt(&options, node)).collect();
+                services[0].items().iter().map(|node| takes_prebuilt(&options, node, false)).collect();
             assert_eq!(taken, expected, "{is_wanted:?} {pull} {is_one_off}");
+        }
+    }
+
+    #[test]
+    fn a_build_with_arguments_is_deployed_unless_a_new_one_is_requested() {
+        let service = compose::parse("service", b"{build: .}").unwrap().remove(0);
+        for (is_wanted, expected) in [(None, true), (Some(true), false)] {
+            let options =
+                Options { building: Building { is_wanted, ..Building::default() }, ..Options::default() };
+            assert_eq!(takes_prebuilt(&options, &service, true), expected);
         }
     }
 
