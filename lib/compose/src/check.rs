@@ -172,10 +172,15 @@ impl Checker<'_> {
     }
 
     /// Compose allows any `x-` key, for example to hold a YAML anchor, so one with our prefix is not an error either.
+    /// Anchors stand at the top level. Further down, it is a misspelt or misplaced setting.
     fn note_unknown_extension(&mut self, key: &str, at: &Location, rows: &[Row]) {
         let known = rows.iter().find(|row| row.keys.starts_with("x-tepui"));
         let advice = known.map(|row| format!("; tepui knows only {} here", row.keys)).unwrap_or_default();
         let note = self.problem(at, &format!("the unknown key {} has no effect{advice}", quote(key)));
+        if !self.keys.is_empty() {
+            let advice = "a schedule or backup that it asks for would not run; correct or remove it";
+            self.report.hazards.insert(note.clone(), crate::stack::Hazard::ignored(key, advice));
+        }
         self.report.notes.insert(note);
     }
 

@@ -13,6 +13,7 @@ mod check;
 mod dotenv;
 mod extends;
 mod files;
+mod harms;
 mod inputs;
 mod interpolate;
 mod load;

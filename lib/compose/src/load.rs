@@ -50,6 +50,7 @@ pub fn load(options: &Options) -> Result<Project, Problems> {
     let mut loader = Loader { source, chain: Vec::new(), includes: 0, inherited: Variables::new() };
     let mut project = loader.project().unwrap_or_default();
     project.notes = loader.source.report.notes.iter().cloned().collect();
+    project.hazards = std::mem::take(&mut loader.source.report.hazards);
     project.warnings = loader.source.report.finish()?;
     Ok(project)
 }

@@ -1,8 +1,10 @@
 //! Errors and warnings with their file and line, and the size limit that all steps of loading share.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
+
+use crate::stack::Hazard;
 
 /// Limit of the memory that the values of one project take once aliases, variables, `extends` and `include` are expanded.
 const MAX_EXPANDED_SIZE: usize = 64 << 20;
@@ -100,6 +102,7 @@ pub(crate) struct Report {
     errors: BTreeSet<Problem>,
     warnings: BTreeSet<Problem>,
     pub notes: BTreeSet<Problem>,
+    pub hazards: BTreeMap<Problem, Hazard>,
     /// Uses of variables that are not set. The message is the variable's name.
     unset: BTreeSet<Problem>,
     pub recorder: crate::inputs::Recorder,

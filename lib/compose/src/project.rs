@@ -44,6 +44,8 @@ pub struct Project {
     pub warnings: Vec<Problem>,
     /// Remarks that are never errors.
     pub notes: Vec<Problem>,
+    /// See [`crate::stack::Stack::hazards`].
+    pub hazards: BTreeMap<Problem, crate::stack::Hazard>,
     /// The service that [`crate::traefik::stand_in`] has disabled.
     pub stand_in: Option<StandIn>,
     /// Why it couldn't. These are errors of the translation.

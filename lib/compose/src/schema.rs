@@ -8,7 +8,7 @@ use crate::shape::Shape::{
     Required, Size, Text, Unchecked,
 };
 use crate::shape::{Row, Shape, covered, error, extension, note, silent, warning, works};
-use crate::{short, short_mounts, short_ports};
+use crate::{harms, short, short_mounts, short_ports};
 
 const TEXTS: Shape = List(&Text);
 const LABELS: Shape = Before(short::labels, &Any);
@@ -17,6 +17,8 @@ const HOSTS: Shape = Before(short::extra_hosts, &TEXTS);
 const ULIMITS: Shape = Named(&Before(short::ulimit, &Unchecked(&ULIMIT)));
 
 const UNUSED: &str = "Docker Compose doesn't use it either";
+const ONLY_WINDOWS: &str = "Docker uses it only on Windows";
+const ONLY_METADATA: &str = "it is only metadata";
 const NOT_FOR_JOBS: &str = "a note for a job";
 const NO_SWAP: &str = "containers with a memory limit never swap";
 const NO_IPV6: &str = "networks have only IPv4";
@@ -55,19 +57,19 @@ const SERVICE_KEYS: &[Row] = &[
     works("platform", Text).remark("a warning unless the image is built"),
     works("init privileged read_only stdin_open tty", Flag),
     works("scale cpu_period cpu_quota pids_limit", Integer),
-    works("oom_score_adj", Integer)
-        .remark("0 protects the service with the score -800. So does a negative one, with a warning"),
+    works("oom_score_adj", Integer).remark("0 or less protects the service with the score -800"),
     works("cpus", Number),
     works("mem_limit mem_reservation shm_size", Size),
     works("stop_grace_period", Duration),
     works("cap_add cap_drop dns_opt group_add links profiles", TEXTS),
     works("expose", TEXTS).remark("it opens nothing, and only tells the ingress a port"),
     works("security_opt", TEXTS)
-        .remark("a warning for custom AppArmor and seccomp profiles, and a note for SELinux labels"),
+        .remark("a loss for custom AppArmor and seccomp profiles, and a note for SELinux labels"),
     works("dns dns_search", OneOrList(&Text)),
     works("tmpfs", OneOrList(&Text)).remark("a warning for options such as `suid`"),
     works("labels sysctls", LABELS),
-    works("environment", Before(short::environment, &Any)).remark("a warning for Swarm's templates"),
+    works("environment", Before(short::environment, &Any))
+        .remark("a warning for Swarm's templates, or a loss if the service is written for Swarm"),
     works("command entrypoint", COMMAND),
     works("extra_hosts", HOSTS),
     works("pull_policy", After(&Text, short::pull_policy)).remark("a warning for `never` and for intervals"),
@@ -78,7 +80,7 @@ const SERVICE_KEYS: &[Row] = &[
     works("deploy", DEPLOY),
     works("devices", List(&Before(short_mounts::device, &DEVICE))),
     works("gpus", Unchecked(&List(&GPU_REQUEST))).remark("`all` gives one GPU, and a warning"),
-    works("healthcheck", HEALTHCHECK).remark(NOT_FOR_JOBS),
+    works("healthcheck", HEALTHCHECK).remark("a job has none"),
     works("networks", Before(short::names, &Named(&ATTACHMENT))),
     works("ports", Before(short_ports::expand, &List(&PORT))).remark("a warning for a job"),
     works("secrets", List(&Before(short_mounts::secret, &SECRET_MOUNT))),
@@ -86,6 +88,12 @@ const SERVICE_KEYS: &[Row] = &[
     works("ulimits", ULIMITS),
     works("volumes", List(&Before(short_mounts::volume, &After(&MOUNT, short_mounts::resolve)))),
     extension("x-tepui-schedule", Before(short::schedule, &SCHEDULE)),
+    silent("isolation", Text).remark(ONLY_WINDOWS),
+    silent("cpu_count", Integer).remark(ONLY_WINDOWS),
+    silent("cpu_percent", Number).remark(ONLY_WINDOWS),
+    silent("credential_spec", Any).remark(ONLY_WINDOWS),
+    silent("develop", Any).remark("only `docker compose watch` uses it"),
+    silent("annotations", LABELS).remark(ONLY_METADATA),
     note("attach", Flag).defaults("true").remark("`up` shows the output of all services"),
     warning("logging", LOGGING).remark("output is kept in the task's sandbox; see `tepui app logs`"),
     warning("memswap_limit", Size).remark(NO_SWAP),
@@ -94,14 +102,10 @@ const SERVICE_KEYS: &[Row] = &[
         .defaults("0 1024")
         .remark("CPU shares are derived from deploy.resources.reservations.cpus"),
     warning("cgroup", Text).defaults("private"),
-    warning("isolation", Text).defaults("default"),
     warning("cgroup_parent mac_address pull_refresh_after userns_mode uts", Text),
     warning("oom_kill_disable", Flag),
-    warning("cpu_count", Integer),
-    warning("cpu_percent", Number),
     warning("device_cgroup_rules external_links", TEXTS),
-    warning("annotations", LABELS),
-    warning("blkio_config cpu_rt_period cpu_rt_runtime credential_spec develop models storage_opt", Any),
+    warning("blkio_config cpu_rt_period cpu_rt_runtime models storage_opt", Any),
     warning("pre_start post_start pre_stop", Any).remark("hooks are not run"),
     error("volumes_from", TEXTS).remark("mount the same named volumes in both services"),
     error("use_api_socket", Flag).remark("agents run no Docker daemon"),
@@ -150,7 +154,7 @@ const BUILD: Shape = Record(&[
     works("ulimits", ULIMITS),
     works("ssh", Any),
     works("secrets", Unchecked(&List(&BUILD_SECRET))),
-    warning("isolation", Text).defaults("default"),
+    silent("isolation", Text).remark(ONLY_WINDOWS),
     warning("cache_from cache_to provenance sbom tags", Any),
 ]);
 
@@ -201,7 +205,14 @@ const MOUNT: Shape = Record(&[
     works("read_only", Flag),
     silent("consistency", Text).remark("Docker doesn't use it on Linux"),
     works("bind", BIND_OPTIONS),
-    works("volume", Record(&[works("nocopy", Flag), works("subpath", Text), note("labels", LABELS)])),
+    works(
+        "volume",
+        Record(&[
+            works("nocopy", Flag),
+            works("subpath", Text),
+            silent("labels", LABELS).remark(ONLY_METADATA),
+        ]),
+    ),
     works("tmpfs", Record(&[works("size", Size), works("mode", Integer)])),
     works("image", Record(&[error("subpath", Text).defaults("").remark("mount the whole image")])),
 ]);
@@ -209,9 +220,9 @@ const MOUNT: Shape = Record(&[
 const BIND_OPTIONS: Shape = Record(&[
     works("create_host_path", Flag),
     works("propagation", Text)
-        .remark("a warning for `shared` and `rshared`; a writable host path is always `rslave`"),
-    note("recursive", Text).defaults("enabled").remark("the mounts below the source are always included"),
-    note("selinux", Choice("z Z")).remark("containers have no SELinux labels, so :z and :Z relabel nothing"),
+        .remark("`shared` and `rshared` act as `rslave`, which is a loss if the service may mount; a writable host path is always `rslave`"),
+    note("recursive", Text).defaults("enabled").remark("the mounts below the source are always included").harm(harms::recursive),
+    silent("selinux", Choice("z Z")).remark("containers have no SELinux labels, so :z and :Z relabel nothing"),
 ]);
 
 const DEPLOY: Shape = Record(&[
@@ -270,7 +281,9 @@ const DEVICE_REQUEST: Shape = Record(&[
 ]);
 
 const PLACEMENT: Shape = Record(&[
-    works("constraints", TEXTS).remark("a warning for others than `node.hostname` and labels"),
+    works("constraints", TEXTS).remark(
+        "a warning for others than `node.hostname` and labels, or a loss if Swarm doesn't know it either",
+    ),
     works("preferences", List(&Record(&[works("spread", Text)]))),
     works("max_replicas_per_node", Integer),
 ]);
@@ -284,10 +297,12 @@ pub(crate) const NETWORK: Shape = Record(&[
     silent("attachable", Flag).remark("containers can attach to Docker's bridge networks without it"),
     note("driver", Text)
         .defaults("bridge overlay")
-        .remark("it is an overlay network; to be in the host's own network, use network_mode: host"),
+        .remark("it is an overlay network; to be in the host's own network, use network_mode: host")
+        .harm(harms::network_driver),
     note("enable_ipv4", Flag).defaults("true").remark(NO_IPV6),
     warning("enable_ipv6", Flag).remark(NO_IPV6),
-    warning("labels driver_opts", LABELS),
+    warning("driver_opts", LABELS).harm(harms::network_options),
+    silent("labels", LABELS).remark(ONLY_METADATA),
 ]);
 
 const IPAM: Shape = Record(&[
@@ -309,7 +324,7 @@ pub(crate) const VOLUME: Shape = Record(&[
     works("driver", Text).remark("an error for others than `local`"),
     works("driver_opts", LABELS)
         .remark("an error for anything but a bind mount, and a note for its other options"),
-    note("labels", LABELS),
+    silent("labels", LABELS).remark(ONLY_METADATA),
     extension("x-tepui-backup", BACKUP),
 ]);
 
@@ -321,7 +336,8 @@ pub(crate) const SECRET: Shape = Record(&[
     works("file", Path),
     works("external", Flag),
     silent("labels", LABELS).remark(UNUSED),
-    warning("driver template_driver", Text),
+    warning("driver", Text),
+    warning("template_driver", Text).harm(harms::template_driver),
     warning("driver_opts", LABELS),
 ]);
 
@@ -331,5 +347,5 @@ pub(crate) const CONFIG: Shape = Record(&[
     works("file", Path),
     works("external", Flag),
     silent("labels", LABELS).remark(UNUSED),
-    warning("template_driver", Text),
+    warning("template_driver", Text).harm(harms::template_driver),
 ]);

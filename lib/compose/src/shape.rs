@@ -73,6 +73,9 @@ pub(crate) enum Outcome {
     Covered,
 }
 
+/// One of [`crate::harms`].
+type Harm = fn(&Node) -> Option<&'static str>;
+
 /// Keys of a record that have the same shape and outcome.
 pub(crate) struct Row {
     /// Separated by spaces.
@@ -83,15 +86,21 @@ pub(crate) struct Row {
     pub remark: &'static str,
     /// The values that Docker treats like a missing key, separated by spaces.
     pub defaults: &'static str,
+    /// For a key without effect, some of whose values are [hazards](crate::stack::Hazard).
+    pub harm: Option<Harm>,
 }
 
 impl Row {
     const fn new(keys: &'static str, shape: Shape, outcome: Outcome) -> Row {
-        Row { keys, shape, outcome, remark: "", defaults: "false 0 0s" }
+        Row { keys, shape, outcome, remark: "", defaults: "false 0 0s", harm: None }
     }
 
     pub const fn remark(self, remark: &'static str) -> Row {
         Row { remark, ..self }
+    }
+
+    pub const fn harm(self, harm: Harm) -> Row {
+        Row { harm: Some(harm), ..self }
     }
 
     /// Replaces the defaults, which are otherwise false and zero.

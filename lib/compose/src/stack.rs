@@ -54,6 +54,38 @@ pub struct Stack {
     pub warnings: Vec<Problem>,
     /// Remarks that are never errors.
     pub notes: Vec<Problem>,
+    /// The warnings and notes that harm a user who doesn't read them. The planner refuses the new ones.
+    pub hazards: BTreeMap<Problem, Hazard>,
+}
+
+/// A difference from the files that costs data, a restriction or the service itself.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Hazard {
+    /// What is lost.
+    pub kind: HazardKind,
+    /// The key or the path.
+    pub subject: String,
+    /// The consequence and the remedy, unless the message has them.
+    pub advice: Option<&'static str>,
+}
+
+/// What the subject of a [`Hazard`] is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum HazardKind {
+    /// A key that has no effect.
+    Ignored,
+    /// A path whose files a service doesn't get.
+    Data,
+}
+
+impl Hazard {
+    pub(crate) fn ignored(key: &str, advice: &'static str) -> Hazard {
+        Hazard { kind: HazardKind::Ignored, subject: key.to_owned(), advice: Some(advice) }
+    }
+
+    pub(crate) fn data(path: &str) -> Hazard {
+        Hazard { kind: HazardKind::Data, subject: path.to_owned(), advice: None }
+    }
 }
 
 /// The type of an object.

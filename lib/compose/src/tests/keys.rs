@@ -21,8 +21,9 @@ What tepui does with each key of the Compose specification. [Compose](compose.md
 
 - **As on Docker** describes a key that you set. A default may differ: without `restart`, a service that fails is restarted.
 - A key with a **warning** or a **note** has no effect. `--strict` refuses warnings, and accepts notes.
+- A value that a service can't safely do without is a [**loss**](compose.md#refused-settings), and is refused.
 - A result covers the keys below that have no row. Empty values and Docker's defaults get no message.
-- Unknown keys are errors. Unknown `x-` keys are ignored, with a note for `x-tepui-`. `*` stands for a name.
+- Unknown keys are errors. Unknown `x-` keys are ignored, but `x-tepui-` is a loss below the top level. `*` stands for a name.
 
 | In | Keys | Result | Remark |
 |---|---|---|---|
@@ -136,7 +137,7 @@ fn observe(case: &Case, document: &str) -> Observation {
         Ok(stack) => {
             let warnings = messages(&stack.warnings);
             let notes = messages(&stack.notes);
-            let stack = Stack { warnings: Vec::new(), notes: Vec::new(), ..stack };
+            let stack = Stack { warnings: Vec::new(), notes: Vec::new(), hazards: BTreeMap::new(), ..stack };
             // It makes no difference which of the two documents a value comes from.
             let contents: Vec<&Vec<u8>> = stack.secrets.iter().map(|secret| &secret.content).collect();
             let translation = format!("{stack:?} {contents:?}").replace("line: 3", "line: 1");
@@ -212,6 +213,8 @@ fn describe(row: &Row) -> String {
         Outcome::AsOnDocker => "as on Docker",
         Outcome::Extension => "tepui's own",
         Outcome::Silent | Outcome::Covered => "silent",
+        Outcome::Note if row.harm.is_some() => "note or loss",
+        Outcome::Warning if row.harm.is_some() => "warning or loss",
         Outcome::Note => "note",
         Outcome::Warning => "warning",
         Outcome::Error => "error",

@@ -7,7 +7,11 @@ use api::labels::{INSTANCES_LABEL, STOPPED_LABEL};
 use super::behaviours::Behaviour;
 use super::service::{Service, quoted, texts};
 use crate::Node;
-use crate::stack::escape_regex;
+use crate::stack::{Hazard, escape_regex};
+
+/// The properties of Swarm's nodes that agents lack. Swarm runs nothing under a constraint with an unknown one.
+const SWARM_PROPERTIES: [&str; 5] =
+    ["node.id", "node.ip", "node.role", "node.platform.os", "node.platform.arch"];
 
 /// The number of instances.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -77,10 +81,6 @@ pub(super) fn constraints(service: &Service<'_>) -> Vec<Vec<String>> {
     let Some(placement) = service.node.find(&["deploy", "placement"]) else { return Vec::new() };
     let to_strings = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
     let mut constraints = Vec::new();
-    let warn_ignored = |node, text| {
-        let reason = "agents have only node.hostname, and their attributes as node.labels.NAME";
-        service.warn(node, &format!("the placement {} has no effect: {reason}", quoted(text)));
-    };
 
     for (text, item) in texts(placement, "constraints") {
         let equal = text.split_once("==").map(|(name, value)| (name, "IS", value.trim().to_owned()));
@@ -94,7 +94,15 @@ pub(super) fn constraints(service: &Service<'_>) -> Vec<Vec<String>> {
         };
         match attribute(name) {
             Some(attribute) => constraints.push(to_strings(&[attribute, operator, &value])),
-            None => warn_ignored(item, text),
+            None if (name.trim(), operator, value.as_str()) == ("node.platform.os", "IS", "linux") => {}
+            None => {
+                let message = describe_ignored(text);
+                service.warn(item, &message);
+                if !SWARM_PROPERTIES.contains(&name.trim()) {
+                    let advice = "the service could run on any agent; correct the property's name";
+                    service.mark(item, &message, Hazard::ignored("constraints", advice));
+                }
+            }
         }
     }
 
@@ -102,7 +110,7 @@ pub(super) fn constraints(service: &Service<'_>) -> Vec<Vec<String>> {
         let name = preference.text("spread").unwrap_or_default();
         match attribute(name) {
             Some(attribute) => constraints.push(to_strings(&[attribute, "GROUP_BY"])),
-            None => warn_ignored(preference, name),
+            None => service.warn(preference, &describe_ignored(name)),
         }
     }
 
@@ -112,6 +120,11 @@ pub(super) fn constraints(service: &Service<'_>) -> Vec<Vec<String>> {
         constraints.push(to_strings(&["hostname", "MAX_PER", &max_per_node.to_string()]));
     }
     constraints
+}
+
+fn describe_ignored(placement: &str) -> String {
+    let reason = "agents have only node.hostname, and their attributes as node.labels.NAME";
+    format!("the placement {} has no effect: {reason}", quoted(placement))
 }
 
 /// Whether a constraint selects agents, instead of spreading instances over them.

@@ -1,8 +1,10 @@
 //! Reports the cases in which a supported key has no effect. The remarks in [`crate::schema`] name them.
 
+use super::deploy::swarm_keys;
 use super::keys::has_template;
 use super::service::{Context, Service, quoted, scalar, texts};
 use crate::Node;
+use crate::stack::Hazard;
 
 /// Why `platform` has no effect for an image that isn't built.
 pub(super) const PLATFORM: &str = "platform has no effect: each agent pulls the image for its own platform";
@@ -11,13 +13,9 @@ pub(super) fn check_service(service: &Service<'_>) {
     let node = service.node;
     check_image(service);
     check_deploy(service);
+    check_templates(service);
     if service.is_job {
         check_job(service);
-    }
-
-    let values = node.map("environment").map(|(_, value)| value).chain(node.get("hostname"));
-    for value in values.filter(|value| value.as_str().is_some_and(has_template)) {
-        service.warn(value, "Swarm's templates such as {{.Task.Slot}} are not expanded");
     }
 
     for (option, item) in texts(node, "security_opt") {
@@ -35,6 +33,24 @@ pub(super) fn check_service(service: &Service<'_>) {
             let message =
                 format!("required: false has no effect: {name} is enabled, so it must meet its condition");
             service.note(dependency, &message);
+        }
+    }
+}
+
+fn check_templates(service: &Service<'_>) {
+    let node = service.node;
+    let message = "Swarm's templates such as {{.Task.Slot}} are not expanded";
+    let is_template = |value: &&Node| value.as_str().is_some_and(has_template);
+    if let Some(hostname) = node.get("hostname").filter(is_template) {
+        service.warn(hostname, message);
+    }
+
+    for value in node.map("environment").map(|(_, value)| value).filter(is_template) {
+        service.warn(value, message);
+        // Docker Compose passes them on unexpanded too.
+        if swarm_keys(node).next().is_some() {
+            let advice = "all replicas would get this same text; let the program use its host name instead";
+            service.mark(value, message, Hazard::ignored("templates", advice));
         }
     }
 }
@@ -75,12 +91,6 @@ fn check_deploy(service: &Service<'_>) {
 fn check_job(service: &Service<'_>) {
     let node = service.node;
     let note = |value: &Node, key: &str| service.note(value, &format!("{key} has no effect for a job"));
-    if let Some(check) = node.get("healthcheck")
-        && !check.flag("disable")
-        && texts(check, "test").next().is_none_or(|(form, _)| form != "NONE")
-    {
-        note(check, "healthcheck");
-    }
     if let Some(policy) = node.find(&["deploy", "restart_policy", "condition"]).or(node.get("restart"))
         && !matches!(scalar(policy).trim().to_ascii_lowercase().as_str(), "no" | "none" | "false")
     {
@@ -112,13 +122,25 @@ pub(super) fn check_network(context: &Context<'_>, key: &str, network: &Node) {
 }
 
 /// Checks a volume whose `driver_opts` describe a bind mount. It becomes a plain host path.
-pub(super) fn check_volume(context: &Context<'_>, key: &str, volume: &Node) {
+pub(super) fn check_volume(context: &Context<'_>, key: &str, volume: &Node, is_writable: bool) {
     let Some(options) = volume.find(&["driver_opts", "o"]) else { return };
     let words = options.as_str().unwrap_or_default().split(',').map(str::trim);
-    for word in words.filter(|word| !matches!(*word, "" | "bind" | "rw" | "defaults")) {
-        context.note(options, &format!("volume {key}: the mount option {} has no effect", quoted(word)));
+    for word in words.filter(|word| !matches!(*word, "" | "bind" | "rbind" | "rw" | "defaults")) {
+        if word == "ro" && !is_writable {
+            continue;
+        }
+        let message = format!("volume {key}: the mount option {} has no effect", quoted(word));
+        context.note(options, &message);
+        if word == "ro" {
+            let advice = "its services could change the files; add :ro to each of its mounts";
+            context.mark(options, &message, Hazard::ignored("ro", advice));
+        }
     }
     if let Some(backup) = volume.get("x-tepui-backup") {
-        context.note(backup, &format!("volume {key}: x-tepui-backup has no effect for a host path"));
+        let message = format!("volume {key}: x-tepui-backup has no effect for a host path");
+        let advice =
+            "it would have no backups; move its data into a volume without driver_opts, or remove the key";
+        context.note(backup, &message);
+        context.mark(backup, &message, Hazard::ignored("x-tepui-backup", advice));
     }
 }

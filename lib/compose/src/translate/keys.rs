@@ -5,6 +5,7 @@ use super::resources::MAX_NAMED;
 use super::service::{Context, Service};
 use crate::schema::{ATTACHMENT, CONFIG, NETWORK, SECRET, SERVICE, VOLUME};
 use crate::shape::{Outcome, Shape};
+use crate::stack::Hazard;
 use crate::{Node, Value};
 
 /// Checks a service, and the volumes, secrets and configs that it mounts.
@@ -27,7 +28,7 @@ pub(super) fn check(service: &Service<'_>) {
             item.text("source").and_then(|key| context.project.volumes.get_key_value(key))
         {
             Reporter::new(context, "volume", key).check_below(&VOLUME, "", volume);
-            ignored_values::check_volume(context, key, volume);
+            ignored_values::check_volume(context, key, volume, !item.flag("read_only"));
         }
     }
 
@@ -122,6 +123,11 @@ impl<'a> Reporter<'a> {
             Outcome::Note => self.context.note(value, &message("has no effect")),
             Outcome::Warning => self.context.warn(value, &message("has no effect")),
             Outcome::Error => self.context.refuse(value, &message("is not supported")),
+        }
+        if let Some(advice) = row.harm.and_then(|harm| harm(value))
+            && !row.is_default(value)
+        {
+            self.context.mark(value, &message("has no effect"), Hazard::ignored(key, advice));
         }
     }
 }

@@ -10,6 +10,8 @@ mod build;
 mod definition;
 mod deploy;
 mod files;
+#[cfg(test)]
+mod hazard_tests;
 mod health;
 mod ignored_values;
 mod in_place;
@@ -215,6 +217,7 @@ fn assemble(context: &Context<'_>, is_literal: bool) -> Stack {
     stack.unlimited = resources::note(context, &workloads);
     stack.notes.extend_from_slice(&context.project.notes);
     stack.notes.extend(context.notes.take());
+    stack.hazards = context.hazards.take();
     (stack.secrets, stack.external_secrets) = storage.into_secrets();
     stack
 }

@@ -1,7 +1,7 @@
 //! Resolves the source of each mount once, to a project path, a host path or a volume.
 //!
 //! [`mount_spelling`] reads the sources, this module adds what the cluster knows about them, and [`Layout`] decides.
-//! Where the result differs from Docker, a note says so.
+//! Where the result differs from Docker, a note says so. It is a hazard if a new mount lacks the files that are meant.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -19,6 +19,7 @@ use super::mount_spelling::{self, Bind, Local, can_be_copied};
 use super::mounts::TIME_ZONE_FILES;
 use super::service::{Context, Service, Services, quoted};
 use crate::build::packed_repository;
+use crate::stack::Hazard;
 use crate::{Node, Project};
 
 /// Maximum number of mounts in a stack's record, whose size is limited. The others are recognized by their volumes.
@@ -192,7 +193,8 @@ impl Sources {
         let is_deployed = deployed_host_path(service, bind) == Some(bind.spelled.as_path());
         self.add(bind, Source::Host(if is_deployed { bind.spelled.clone() } else { bind.path.clone() }));
         let facts = &service.context.options.mounts;
-        let finding = match facts.on_agents.get(&bind.host_path()) {
+        let on_agents = facts.on_agents.get(&bind.host_path());
+        let finding = match on_agents {
             _ if !may_arrive_empty(bind) => return,
             // The agent's files may be only those that the service has written into an empty directory.
             Some(HostPath::Present) if facts.is_remote_client && bind.name.is_some() => {
@@ -210,7 +212,11 @@ impl Sources {
             _ => "copy them to the agent, or write the source as a relative path".to_owned(),
         };
         let path = quoted(&bind.host_path());
-        service.note(bind.node, &format!("the host path {path} has files here, {finding}; {advice}"));
+        let message = format!("the host path {path} has files here, {finding}; {advice}");
+        service.note(bind.node, &message);
+        if !is_deployed && matches!(on_agents, Some(HostPath::Missing | HostPath::Empty)) {
+            service.mark(bind.node, &message, Hazard::data(&bind.host_path()));
+        }
     }
 }
 
@@ -475,6 +481,9 @@ fn note_other_spelling(service: &Service<'_>, bind: &Bind<'_>, binds: &[Bind<'_>
             quoted(name)
         );
         service.note(bind.node, &message);
+        if deployed_host_path(service, bind).is_none() {
+            service.mark(bind.node, &message, Hazard::data(&bind.host_path()));
+        }
     }
 }
 
@@ -490,6 +499,13 @@ fn note_left_host_path(service: &Service<'_>, decided: &Decided<'_>) {
             quoted(&old_path.to_string_lossy())
         );
         service.note(bind.node, &message);
+
+        let is_same_source = old_path.ends_with(decided.mount.name.trim_start_matches("./"));
+        let has_files = bind.local.has_files() || decided.mount.on_agents == Some(HostPath::Present);
+        if is_same_source && !has_files {
+            let advice = Some("it would start on an empty directory; write the source as that host path");
+            service.mark(bind.node, &message, Hazard { advice, ..Hazard::data(&old_path.to_string_lossy()) });
+        }
     }
 }
 
@@ -548,6 +564,13 @@ fn note_separation(service: &Service<'_>, inner: &Decided<'_>, all: &[Decided<'_
         outer.bind.service
     );
     service.note(inner.bind.node, &message);
+
+    let holds_data = inner.mount.is_writable && inner.mount.local != Local::File;
+    let is_new = inner.mount.kept.is_none() || outer.mount.kept.is_none();
+    // A mount of `run -v`, such as `.:/backup`, has no line. It is there for its own files.
+    if holds_data && is_new && outer.bind.node.at.line > 0 {
+        service.mark(inner.bind.node, &message, Hazard::data(&inner.mount.name));
+    }
 }
 
 /// How to make two separate mounts share their files. `rest` is the path from `outer` to `inner`.

@@ -94,7 +94,7 @@ fn every_spelling_of_a_directory_leads_to_its_volume() {
 }
 
 #[test]
-fn host_path_with_files_only_here_gets_a_note() {
+fn host_path_with_files_only_here_is_a_hazard() {
     let elsewhere = Shop::with(&[("a", "1")]);
     let path = elsewhere.0.path();
     let yaml = services(&[&format!("{}:/x", path.display())]);
@@ -103,6 +103,7 @@ fn host_path_with_files_only_here_gets_a_note() {
         let stack = Shop::with(&[]).translate(&yaml, &agents_with(found, &[path])).unwrap();
         assert_eq!(sources(&stack), ["host"]);
         assert_eq!(has_note(&stack, "on no agent"), is_noted);
+        assert_eq!(stack.hazards.len(), usize::from(is_noted));
         assert_eq!(stack.warnings, []);
     }
 }
@@ -131,6 +132,22 @@ fn host_path_that_is_left_for_another_checkout_gets_a_note() {
     let deployed = after(&stack, true);
     assert!(!has_note(&translate(&first, &deployed), "no longer shows"));
     assert!(has_note(&translate(&second, &deployed), "no longer shows"));
+    assert!(translate(&second, &deployed).hazards.is_empty());
+
+    let without_data = translate(&Shop::with(&[]), &deployed);
+    assert!(without_data.hazards.keys().any(|problem| problem.message.contains("no longer shows")));
+}
+
+#[test]
+fn new_outer_mount_that_lacks_the_data_of_an_inner_one_is_a_hazard() {
+    let shop = Shop::with(&[("data/db/a", "1"), ("data/app.conf", "2")]);
+    for (inner, count) in [("./data/db:/x", 1), ("./data/db:/x:ro", 0), ("./data/app.conf:/x", 0)] {
+        let first = shop.translate(&services(&[inner]), &Options::default()).unwrap();
+        let yaml = services(&[inner, "./data:/x:ro"]);
+        let second = shop.translate(&yaml, &after(&first, true)).unwrap();
+        assert_eq!(second.hazards.len(), count, "{inner}");
+        assert!(shop.translate(&yaml, &after(&second, true)).unwrap().hazards.is_empty(), "{inner}");
+    }
 }
 
 #[test]
@@ -192,6 +209,7 @@ fn mounts_keep_their_places_after_an_upgrade_and_after_down() {
         let again = shop.translate(&yaml, &options).unwrap();
         assert_eq!(again.objects, old.objects, "deployed: {is_deployed}, recorded: {has_record}");
         assert!(has_note(&again, "to merge them") && has_note(&again, "on no agent"));
+        assert!(!is_deployed || again.hazards.is_empty(), "recorded: {has_record}");
     }
     for is_deployed in [true, false] {
         let mut options = after(&new, is_deployed);

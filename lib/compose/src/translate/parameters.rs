@@ -6,6 +6,7 @@ use super::behaviours::Behaviour;
 use super::keys::is_set;
 use super::service::{Service, quoted, scalar, texts};
 use crate::Node;
+use crate::stack::Hazard;
 
 /// Keys whose value, or each of whose items, is the value of a Docker parameter.
 const COPIED: [(&str, &str); 16] = [
@@ -67,18 +68,13 @@ pub(super) fn read(service: &Service<'_>) -> Parameters {
     if let Some(limit) = node.find(&["deploy", "resources", "limits", "pids"]) {
         parameters.add("pids-limit", &scalar(limit));
     }
-    match node.get("oom_score_adj") {
-        Some(score) if score.as_i64().is_some_and(i64::is_negative) => {
-            service.warn(
-                score,
-                "a negative oom_score_adj counts as 0, which protects the service with the score -800",
-            );
-            if service.has(Behaviour::LowestOomScore) {
-                parameters.add("oom-score-adj", "0");
-            }
+    if let Some(score) = node.get("oom_score_adj") {
+        if !score.as_i64().is_some_and(i64::is_negative) {
+            parameters.add("oom-score-adj", &scalar(score));
+        } else if service.has(Behaviour::LowestOomScore) {
+            // 0 protects the service with the lowest score that agents give.
+            parameters.add("oom-score-adj", "0");
         }
-        Some(score) => parameters.add("oom-score-adj", &scalar(score)),
-        None => {}
     }
 
     if service.has(Behaviour::Init)
@@ -155,7 +151,16 @@ fn add_isolation(service: &Service<'_>, parameters: &mut Parameters) {
             }
             // Containers have no SELinux labels.
             ("label", _) | ("apparmor", "unconfined") => {}
-            _ => service.warn(item, &format!("security_opt {} has no effect", quoted(option))),
+            // Docker's names for its default profiles.
+            ("seccomp", "builtin") | ("apparmor", "docker-default") => {}
+            (name, _) => {
+                let message = format!("security_opt {} has no effect", quoted(option));
+                service.warn(item, &message);
+                if matches!(name, "seccomp" | "apparmor") {
+                    let advice = "the service would run under the default profile instead; remove the entry";
+                    service.mark(item, &message, Hazard::ignored(name, advice));
+                }
+            }
         }
     }
 

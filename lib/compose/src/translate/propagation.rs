@@ -8,7 +8,9 @@ use api::labels::PROPAGATION_LABEL;
 
 use super::behaviours::Behaviour;
 use super::mounts::{Builder, Mount, TIME_ZONE_FILES};
+use super::service::{Service, texts};
 use crate::Node;
+use crate::stack::Hazard;
 
 /// Whether a deployed service has the label, or needs none.
 pub(super) fn is_applied(deployed: &Definition) -> bool {
@@ -25,6 +27,12 @@ fn requested(mount: Mount<'_>) -> Option<&Node> {
     if matches!(node.as_str()?, "" | "private" | "rprivate") { None } else { Some(node) }
 }
 
+fn may_mount(service: &Service<'_>) -> bool {
+    let allows_mounts =
+        |name: &str| matches!(name.to_ascii_uppercase().trim_start_matches("CAP_"), "SYS_ADMIN" | "ALL");
+    service.node.flag("privileged") || texts(service.node, "cap_add").any(|(name, _)| allows_mounts(name))
+}
+
 impl Builder<'_> {
     /// Applies the `propagation` of a host path. A writable one always receives the host's mounts.
     pub fn add_propagation(&mut self, mount: Mount<'_>) {
@@ -34,10 +42,13 @@ impl Builder<'_> {
             match node.as_str().unwrap_or_default() {
                 "slave" | "rslave" => is_propagated = true,
                 "shared" | "rshared" => {
-                    service.warn(
-                        node,
-                        "this propagation acts as rslave: a container's mounts never reach the host",
-                    );
+                    if mount.is_writable && may_mount(service) {
+                        let message =
+                            "this propagation acts as rslave: a container's mounts never reach the host";
+                        let advice = "others would write to the directory below them; mount on the host instead, and use rslave";
+                        service.warn(node, message);
+                        service.mark(node, message, Hazard::ignored("propagation", advice));
+                    }
                     is_propagated = true;
                 }
                 _ => service

@@ -8,7 +8,7 @@ use model::stack_networks::{MAX_NAME, StackNetworks};
 
 use super::definition::Workload;
 use super::service::{Context, Service};
-use crate::stack::Object;
+use crate::stack::{Hazard, Object};
 
 /// The networks of the services on the stack's overlay network, by id. `objects` starts with those of the `workloads`.
 pub(super) fn networks(workloads: &[Workload<'_>], objects: &[Object]) -> BTreeMap<String, StackNetworks> {
@@ -29,7 +29,9 @@ fn read(service: &Service<'_>) -> Option<StackNetworks> {
         Ok(networks) => Some(networks),
         Err(why) => {
             let node = service.node.get("networks").unwrap_or(service.node);
-            service.note(node, &format!("its networks don't separate it from other services: {why}"));
+            let message = format!("its networks don't separate it from other services: {why}");
+            service.note(node, &message);
+            service.mark(node, &message, Hazard::ignored("networks", "give it fewer networks"));
             None
         }
     }

@@ -7,6 +7,7 @@ use api::definition::{Definition, Volume};
 
 use super::Options;
 use super::behaviours::{Behaviour, Behaviours};
+use crate::stack::Hazard;
 use crate::{Node, Problem, Project};
 
 /// Marathon: an id must not end with one of these, since they are routes.
@@ -22,6 +23,7 @@ pub(super) struct Context<'a> {
     pub errors: RefCell<BTreeSet<Problem>>,
     pub warnings: RefCell<BTreeSet<Problem>>,
     pub notes: RefCell<BTreeSet<Problem>>,
+    pub hazards: RefCell<BTreeMap<Problem, Hazard>>,
 }
 
 impl<'a> Context<'a> {
@@ -34,6 +36,7 @@ impl<'a> Context<'a> {
             errors: RefCell::default(),
             warnings: RefCell::default(),
             notes: RefCell::default(),
+            hazards: RefCell::new(project.hazards.clone()),
         }
     }
 
@@ -53,6 +56,11 @@ impl<'a> Context<'a> {
     /// A warning that `--strict` accepts.
     pub fn note(&self, node: &Node, message: &str) {
         self.notes.borrow_mut().insert(node.at.problem(message));
+    }
+
+    /// Marks the warning or note with this message as a hazard.
+    pub fn mark(&self, node: &Node, message: &str, hazard: Hazard) {
+        self.hazards.borrow_mut().insert(node.at.problem(message), hazard);
     }
 }
 
@@ -110,6 +118,11 @@ impl Service<'_> {
     /// A warning that `--strict` accepts.
     pub fn note(&self, node: &Node, message: &str) {
         self.context.note(node, &format!("service {}: {message}", self.name));
+    }
+
+    /// Marks the warning or note with this message as a hazard.
+    pub fn mark(&self, node: &Node, message: &str, hazard: Hazard) {
+        self.context.mark(node, &format!("service {}: {message}", self.name), hazard);
     }
 }
 
