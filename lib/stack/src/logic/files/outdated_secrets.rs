@@ -1,4 +1,4 @@
-//! After a restore, warns before instances lose the value of a secret that is newer than the stored one.
+//! After a restore, keeps instances from losing the value of a secret that is newer than the stored one.
 
 use compose::Location;
 use compose::stack::Object;
@@ -6,6 +6,7 @@ use model::secrets::copies::without_digest;
 
 use crate::logic::planner::facts::{Facts, Step};
 use crate::logic::planner::findings::Findings;
+use crate::logic::planner::losses::LossKind;
 use crate::logic::planner::plan::{Action, Plan};
 
 /// Whether an app or a pod declares a secret that isn't the copy of a mounted file. Those never change.
@@ -15,7 +16,7 @@ pub fn has_changeable_secret(object: &Object) -> bool {
     declared.filter_map(|secret| secret["source"].as_str()).any(|source| without_digest(source).is_none())
 }
 
-/// Warns if the plan replaces instances that have a newer value than the restored backup.
+/// Reports a loss if the plan replaces instances that have a newer value than the restored backup.
 pub fn check_newer(facts: &Facts, plan: &Plan, findings: &mut Findings) -> Step<()> {
     let replaced = plan.steps().filter(|(object, action)| {
         matches!(action, Action::Update(_)) && action.replaces() && has_changeable_secret(object)
@@ -36,8 +37,45 @@ pub fn check_newer(facts: &Facts, plan: &Plan, findings: &mut Findings) -> Step<
 
     for outdated in users.outdated().iter().filter(|outdated| outdated.is_newer) {
         if let Some(object) = objects.iter().find(|object| object.id == outdated.workload.name) {
-            findings.warnings.push(object.location.problem(outdated.problem().to_string()));
+            let problem = object.location.problem(outdated.problem().to_string());
+            findings.add_loss(LossKind::Secret, outdated.secret, problem);
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use api::secret_users::SecretUsers;
+    use client::view;
+    use model::overview::FieldChange;
+    use serde_json::json;
+
+    use super::*;
+    use crate::fixtures::stack;
+
+    #[test]
+    fn replacing_the_only_holder_of_a_newer_value_is_a_loss() {
+        for (field, newer, count) in
+            [("mem", &["/shop/db"][..], 1), ("instances", &["/shop/db"], 0), ("mem", &[], 0)]
+        {
+            let sources = json!({"delivered": ["/shop/db"]});
+            let task = json!({
+                "id": "1", "origin": {"framework": "m", "path": "/shop/web"},
+                "sources": sources, "outdated": ["/shop/db"], "newer": newer,
+            });
+            let inventory = json!({"secrets": [{"path": "/shop/db"}], "tasks": {"users": [task]}});
+            let workload = json!({"kind": "app", "name": "/shop/web", "path": "/shop/web"});
+            let marathon = json!({"framework": "m", "runs_apps": true, "workloads": [{"workload": workload, "sources": sources}]});
+            let mut facts = Facts::default();
+            facts.probes.secret_users = Some(SecretUsers::new(&view(&inventory), &[view(&marathon)]));
+
+            let change = FieldChange { field: field.to_owned(), old: json!(1), new: json!(2) };
+            let stack = stack(json!([{"id": "/shop/web", "secrets": {"db": {"source": "/shop/db"}}}]));
+            let plan = Plan { stack, actions: vec![Action::Update(vec![change])], ..Plan::default() };
+            let mut findings = Findings::default();
+            check_newer(&facts, &plan, &mut findings).unwrap();
+            assert_eq!(findings.losses.len(), count, "{field} {newer:?}");
+        }
+    }
 }

@@ -1,6 +1,6 @@
 //! Names the jobs that use a stack's images without being part of it, so that its deploys and rollbacks pass them by.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::definition::Definition;
 use compose::Location;
@@ -9,7 +9,7 @@ use model::image_pull::{is_local, unpinned};
 
 use crate::logic::planner::findings::Findings;
 use crate::logic::planner::plan::Plan;
-use crate::logic::planner::snapshot::Snapshot;
+use crate::logic::planner::snapshot::{Key, Snapshot};
 
 /// An image's name without its tag and digest.
 fn repository(image: &str) -> &str {
@@ -65,15 +65,11 @@ pub fn note(plan: &Plan, snapshot: &Snapshot, findings: &mut Findings) {
     }
 }
 
-/// Adds a note for each scheduled service that stays deployed outside of the plan, as with an inactive profile.
-pub fn note_left_out(plan: &Plan, snapshot: &Snapshot, findings: &mut Findings) {
-    for key in snapshot.owned_by(&plan.stack.name) {
+/// Adds a note for each deployed scheduled service that is `disabled`, as by an inactive profile.
+pub fn note_left_out(plan: &Plan, snapshot: &Snapshot, disabled: &BTreeSet<Key>, findings: &mut Findings) {
+    for key in snapshot.owned_by(&plan.stack.name).filter(|key| disabled.contains(key)) {
         let job = &snapshot.objects[key].definition;
-        if job.is_scheduled_service()
-            && plan.stack.objects.iter().all(|object| object.id != key.id)
-            && !plan.removal.deleted.contains(key)
-            && !plan.former_kinds.contains(key)
-        {
+        if job.is_scheduled_service() && !plan.former_kinds.contains(key) {
             let state =
                 if job.is_stopped() { "stays stopped" } else { "keeps its schedule and its old code" };
             findings.notes.push(
@@ -94,17 +90,18 @@ mod tests {
     use crate::logic::planner::plan::Action;
 
     #[test]
-    fn a_scheduled_service_is_named_unless_the_plan_has_it() {
+    fn a_scheduled_service_is_named_only_while_it_is_disabled() {
         let jobs =
             json!([{"name": "report", "labels": {"tepui.stack": "shop", "tepui.stack.scheduled": "true"}}]);
-        for (files, count) in [(jobs.clone(), 0), (json!([{"id": "/shop/web"}]), 1)] {
+        for disabled in [BTreeSet::new(), [Key::new(Kind::Job, "report")].into()] {
             let mut findings = Findings::default();
             note_left_out(
-                &Plan { stack: stack(files), ..Plan::default() },
+                &Plan { stack: stack(json!([{"id": "/shop/web"}])), ..Plan::default() },
                 &snapshot(jobs.clone()),
+                &disabled,
                 &mut findings,
             );
-            assert_eq!(findings.notes.len(), count);
+            assert_eq!(findings.notes.len(), disabled.len());
         }
     }
 

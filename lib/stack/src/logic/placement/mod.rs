@@ -28,6 +28,7 @@ use self::hosts::Hosts;
 use self::requirements::host_paths;
 use super::planner::agents::AgentState;
 use super::planner::findings::Findings;
+use super::planner::losses::LossKind;
 use super::planner::snapshot::Snapshot;
 use super::volumes::records::Records;
 use super::volumes::replica_volumes;
@@ -391,10 +392,11 @@ impl<'a> Placer<'a> {
         let home = if demand.uses_host { *self.home.get_or_insert(host) } else { host };
         for member in &demand.members {
             let id = &member.id;
-            let mut note = |text: String| findings.notes.push(member.location.problem(text));
+            let problem = |text: String| member.location.problem(text);
+            let last_host = cluster.host_with_data(member);
             let written = member.definition.written_host_paths().next();
             if let Some((path, data_host)) =
-                written.zip(cluster.host_with_data(member)).filter(|(_, data_host)| *data_host != host)
+                written.zip(last_host).filter(|(_, data_host)| *data_host != host)
             {
                 let former = self.agents.iter().find(|state| state.agent.hostname == data_host);
                 // A host that has the volumes under another name was renamed.
@@ -411,14 +413,27 @@ impl<'a> Placer<'a> {
                         host: data_host.to_owned(),
                     });
                 }
-                note(format!("{id} now runs on {host}; what it has written to {path} stays on {data_host}"));
+                if self.force || is_renamed {
+                    findings.notes.push(problem(format!(
+                        "{id} now runs on {host}; what it has written to {path} stays on {data_host}"
+                    )));
+                } else {
+                    let text = format!(
+                        "{id}: its placement moves it to {host}, but what it has written to {path} stays on {data_host}; \
+                         stop it and copy the files first, or let it stay"
+                    );
+                    findings.add_loss(LossKind::Data, path, problem(text));
+                }
             }
 
             for (path, _) in member.definition.host_paths().filter(|(_, is_writable)| !is_writable) {
                 if self.hosts.find(state, path) == Some(HostPath::Missing)
                     && !matches!(path, "/etc/localtime" | "/etc/timezone")
                 {
-                    note(format!("{id}: {host} has no {path}, so {}", effect_of_missing(member, path)));
+                    findings.notes.push(problem(format!(
+                        "{id}: {host} has no {path}, so {}",
+                        effect_of_missing(member, path)
+                    )));
                 }
             }
 
@@ -427,15 +442,24 @@ impl<'a> Placer<'a> {
                 if matches!(self.hosts.find(state, path), Some(HostPath::Missing | HostPath::Empty))
                     && let Some(other) = self.agents.iter().find(has_files)
                 {
-                    note(format!(
+                    let text = format!(
                         "{id}: {path} is empty on {host}, where it runs, but has files on {}",
                         other.agent.hostname
-                    ));
+                    );
+                    // A placement that excludes the other agent says that those files aren't meant.
+                    if last_host.is_none() && accepts(demand.set, other) {
+                        let text = format!("{text}; copy them, or choose the agent with deploy.placement");
+                        findings.add_loss(LossKind::Data, path, problem(text));
+                    } else {
+                        findings.notes.push(problem(text));
+                    }
                 }
             }
 
             if home != host && cluster.snapshot.find(member).is_none() {
-                note(format!("{id} runs on {host}, apart from the services that use the host {home}"));
+                findings.notes.push(problem(format!(
+                    "{id} runs on {host}, apart from the services that use the host {home}"
+                )));
             }
         }
         Ok(state)

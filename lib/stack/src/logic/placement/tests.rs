@@ -230,3 +230,37 @@ fn a_missing_volume_blocks_only_a_deploy_that_includes_its_service() {
     assert_eq!(errors_and_notes(&[1]), [1, 0]);
     assert_eq!(errors_and_notes(&[0]), [0, 1]);
 }
+
+#[test]
+fn starting_apart_from_the_files_of_a_host_path_is_a_loss() {
+    let losses = |hosts: &Hosts, mem: f64, wanted_host: Option<&str>| {
+        let mut stack = stack(json!([with_path("/db", "RW")]));
+        let constraints =
+            Vec::from_iter(wanted_host.map(|host| ["hostname", "IS", host].map(str::to_owned).to_vec()));
+        stack.placement_sets.push(PlacementSet {
+            members: vec![0],
+            mem,
+            constraints,
+            ..PlacementSet::default()
+        });
+        let agents = &[agent("a1", 256, &[]), agent("a2", 512, &[])];
+        let cluster = Cluster { snapshot: &snapshot(json!([])), agents, records: &Records::default(), hosts };
+
+        let mut findings = Findings::default();
+        place(&mut stack, &BTreeSet::new(), cluster, false, &mut findings);
+        assert_eq!(findings.errors, []);
+        findings.losses.len()
+    };
+
+    let written = Hosts { kept: [("/srv/x".to_owned(), "a1".to_owned())].into(), ..Hosts::default() };
+    assert_eq!([losses(&written, 128.0, Some("a1")), losses(&written, 128.0, Some("a2"))], [0, 1]);
+
+    let has = |host: &str, found| (host.to_owned(), [("/srv/x".to_owned(), found)].into());
+    let found = Hosts {
+        paths: [has("a1", HostPath::Present), has("a2", HostPath::Missing)].into(),
+        ..Hosts::default()
+    };
+    assert_eq!(losses(&found, 128.0, None), 0);
+    assert_eq!(losses(&found, 300.0, None), 1, "only a2 has room");
+    assert_eq!(losses(&found, 128.0, Some("a2")), 0);
+}

@@ -24,15 +24,27 @@ pub enum LossKind {
     Share,
     /// A service would get an empty volume in place of one with data. The subject is its name.
     Volume,
+    /// A setting that a service can't safely do without would have no effect. The subject is its key.
+    Ignored,
+    /// A service would start without the files of a path. The subject is that path.
+    Data,
+    /// An instance and its replacement would write to one data directory. The subject is their app.
+    Overlap,
+    /// Instances would get an older value of a secret. The subject is its path.
+    Secret,
 }
 
-const KINDS: [(LossKind, &str); 6] = [
+const KINDS: [(LossKind, &str); 10] = [
     (LossKind::Host, "host"),
     (LossKind::Port, "port"),
     (LossKind::Unset, "unset"),
     (LossKind::Open, "open"),
     (LossKind::Share, "share"),
     (LossKind::Volume, "volume"),
+    (LossKind::Ignored, "ignored"),
+    (LossKind::Data, "data"),
+    (LossKind::Overlap, "overlap"),
+    (LossKind::Secret, "secret"),
 ];
 
 impl LossKind {

@@ -5,6 +5,7 @@ pub mod deletion;
 pub mod dry_run;
 pub mod facts;
 pub mod findings;
+pub mod hazards;
 pub mod job_order;
 #[cfg(test)]
 mod loss_tests;

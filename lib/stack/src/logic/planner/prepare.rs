@@ -22,6 +22,7 @@ use model::stacks::{StackRecord, StackSettings, find_other};
 use super::dry_run::{self, Located};
 use super::facts::{Facts, Halt, Question, Step};
 use super::findings::Findings;
+use super::hazards;
 use super::losses;
 use super::options::Options;
 use super::plan::{self, Plan};
@@ -92,7 +93,9 @@ pub fn plan(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Fi
     outdated_secrets::check_newer(facts, &plan, &mut findings)?;
     mount_points::check(&plan.stack, &mut findings);
     separate_jobs::note(&plan, &facts.snapshot, &mut findings);
-    separate_jobs::note_left_out(&plan, &facts.snapshot, &mut findings);
+    if source.project().is_some() {
+        hazards::check(&plan, &options, &mut findings);
+    }
 
     plan.origin = facts.origin.clone();
     plan.remarks.extend(remark);
@@ -304,6 +307,7 @@ fn draft(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Findi
     }
 
     add_removals(facts, &mut plan, &disabled, options, &mut findings)?;
+    separate_jobs::note_left_out(&plan, snapshot, &disabled, &mut findings);
     add_file_changes(facts, &mut plan, &directories, options, &mut findings)?;
     Ok((plan, findings))
 }

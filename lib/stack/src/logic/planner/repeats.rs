@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use compose::translate::ids;
 use compose::{Location, Node, Problem, Project};
+use model::stacks::StackSettings;
 use ring::digest::{SHA256, digest};
 
 use super::findings::Findings;
@@ -18,8 +19,14 @@ const MAX_RECORDED: usize = 500;
 
 /// Removes the repeated warnings from `findings`, and gives the plan's settings the current ones.
 pub fn leave_out(plan: &mut Plan, project: Option<&Project>, options: &Options, findings: &mut Findings) {
-    let current = findings.lasting.iter().take(MAX_RECORDED).map(fingerprint).collect();
-    let known = std::mem::replace(&mut plan.settings.warnings, current);
+    let known = plan.settings.warnings.clone();
+    // A rollback knows nothing about the files, so their warnings stay in the record.
+    let is_rollback = plan.is_compose && project.is_none();
+    if !is_rollback {
+        plan.settings.warnings.clear();
+    }
+    let room = MAX_RECORDED.saturating_sub(plan.settings.warnings.len());
+    plan.settings.warnings.extend(findings.lasting.iter().take(room).map(fingerprint));
     if options.is_dry_run || options.strict {
         return;
     }
@@ -31,6 +38,11 @@ pub fn leave_out(plan: &mut Plan, project: Option<&Project>, options: &Options, 
     };
     findings.warnings.retain(is_shown);
     findings.notes.retain(is_shown);
+}
+
+/// Whether the last deploy had this lasting warning.
+pub fn is_known(problem: &Problem, settings: &StackSettings) -> bool {
+    settings.warnings.contains(&fingerprint(problem))
 }
 
 /// It ignores the line, which an edit of another service moves.

@@ -19,6 +19,7 @@ use widening::Widening;
 
 use crate::logic::planner::agents::AgentState;
 use crate::logic::planner::findings::Findings;
+use crate::logic::planner::losses::LossKind;
 use crate::logic::planner::plan::Plan;
 use crate::logic::planner::services::ServiceSelection;
 use crate::logic::planner::snapshot::{Key, Snapshot};
@@ -246,12 +247,19 @@ pub fn complete(plan: &mut Plan, snapshot: &Snapshot, agents: &[AgentState], fin
             hosts_by_cause.entry(cause).or_default().push(state.agent.hostname.clone());
         }
     }
+    let labelled = deployed.into_iter().filter_map(|(key, networks)| Some((key.id, networks?))).collect();
+    let is_new = first_restriction(&labelled).is_none();
     for (cause, hosts) in hosts_by_cause {
-        findings.notes.push(Location::default().problem(format!(
+        let problem = Location::default().problem(format!(
             "{}: networks may not separate the instances on {}, where the agent can't enforce them: {cause}",
             plan.stack.name,
             list(&hosts)
-        )));
+        ));
+        if is_new {
+            findings.add_loss(LossKind::Ignored, "networks", problem);
+        } else {
+            findings.notes.push(problem);
+        }
     }
 }
 

@@ -31,6 +31,7 @@ fn scope(updated: &[&str], recreated: &[&str]) -> Scope {
 struct Planned {
     plan: Plan,
     notes: Vec<String>,
+    losses: Vec<String>,
 }
 
 impl Planned {
@@ -54,7 +55,8 @@ impl Planned {
         let mut findings = Findings::default();
         complete(&mut plan, snapshot, &[agent("a1", 256, &[]), old_agent], &mut findings);
         assert!(findings.warnings.is_empty());
-        Planned { plan, notes: findings.notes.into_iter().map(|note| note.message).collect() }
+        let losses = findings.losses.into_iter().map(|loss| loss.problem.message).collect();
+        Planned { plan, losses, notes: findings.notes.into_iter().map(|note| note.message).collect() }
     }
 
     fn labels(&self) -> Vec<&str> {
@@ -83,10 +85,12 @@ fn a_new_stack_is_separated_and_unable_agents_are_named_if_that_matters() {
     let tiers = up(&[], TIERS, &scope(&IDS, &[]));
     assert_eq!(tiers.labels(), TIERS);
     assert_eq!(tiers.states(), [Separation::Complete; 2]);
-    assert!(tiers.notes.len() == 1 && tiers.notes[0].contains("instances on a2,"), "{:?}", tiers.notes);
+    assert!(tiers.losses.len() == 1 && tiers.losses[0].contains("instances on a2,"), "{:?}", tiers.losses);
+    let again = up(&TIERS, TIERS, &scope(&IDS, &[]));
+    assert!(again.losses.is_empty() && again.notes[0].contains("instances on a2,"), "{:?}", again.notes);
     let flat = up(&[], FLAT, &scope(&IDS, &[]));
     assert_eq!(flat.labels(), FLAT);
-    assert!(flat.notes.is_empty());
+    assert!(flat.notes.is_empty() && flat.losses.is_empty());
 }
 
 #[test]

@@ -1,0 +1,132 @@
+//! Reports the settings of a Compose project that harm a user who doesn't read their warning as [losses](super::losses).
+//!
+//! Each is refused only while it is new: the stack's record has the warnings of the last deploy. So `--accept` is needed
+//! once, and a stack that already runs with such a setting stays deployable.
+
+use std::path::Path;
+
+use api::definition::Definition;
+use api::labels::{START_FIRST, UPDATE_ORDER_LABEL};
+use compose::stack::{Hazard, HazardKind};
+
+use super::findings::Findings;
+use super::losses::LossKind;
+use super::options::Options;
+use super::plan::Plan;
+use super::repeats::is_known;
+
+pub fn check(plan: &Plan, options: &Options, findings: &mut Findings) {
+    for (problem, Hazard { kind, subject, advice }) in &plan.stack.hazards {
+        let kind = match kind {
+            HazardKind::Ignored => LossKind::Ignored,
+            HazardKind::Data => LossKind::Data,
+        };
+        if is_known(problem, &options.settings) || options.accepted.contains(kind, subject) {
+            continue;
+        }
+
+        findings.warnings.retain(|warning| warning != problem);
+        findings.notes.retain(|note| note != problem);
+        let advice = advice.map(|advice| format!("; {advice}")).unwrap_or_default();
+        findings.add_loss(kind, subject, problem.at.problem(format!("{}{advice}", problem.message)));
+    }
+    check_overlaps(plan, options, findings);
+}
+
+/// Docker Compose ignores `order: start-first`, so a file that is safe there may give it to a database.
+fn check_overlaps(plan: &Plan, options: &Options, findings: &mut Findings) {
+    for (object, action) in plan.steps() {
+        let Some(directory) = find_overlap(&object.definition) else { continue };
+        let id = &object.id;
+        let problem = object.location.problem(format!(
+            "{id}: with order: start-first, two instances write to its image's data directory {directory} at once, \
+             which corrupts a database; use stop-first"
+        ));
+
+        if is_known(&problem, &options.settings) || options.accepted.contains(LossKind::Overlap, id) {
+            findings.add_lasting_note(problem);
+        } else if action.replaces() {
+            findings.add_loss(LossKind::Overlap, id, problem);
+        } else {
+            findings.notes.push(problem);
+        }
+    }
+}
+
+/// A VOLUME of the image that a single instance shares with its replacement. Replicas share theirs all the time.
+fn find_overlap(definition: &Definition) -> Option<String> {
+    if definition.label(UPDATE_ORDER_LABEL) != Some(START_FIRST) || definition.count().number()? > 1 {
+        return None;
+    }
+
+    let is_shared = |directory: &String| {
+        let mut writable = definition.volumes().iter().filter(|volume| volume.mode.as_str() == "RW");
+        writable.any(|volume| Path::new(directory).starts_with(volume.container_path.as_str()))
+    };
+    definition.app()?.resolved_image(definition.image())?.volumes.into_iter().find(is_shared)
+}
+
+#[cfg(test)]
+mod tests {
+    use model::stacks::StackSettings;
+    use serde_json::json;
+
+    use super::super::repeats;
+    use super::super::tests::{Cluster, errors};
+    use super::*;
+    use crate::fixtures::stack;
+    use crate::logic::planner::plan::Action;
+
+    fn accepting(items: &str) -> Options {
+        Options { accepted: items.parse().unwrap(), ..Options::default() }
+    }
+
+    #[test]
+    fn a_hazard_is_refused_until_a_deploy_has_had_it() {
+        let plain = "services: {web: {image: 'web:1', logging: {driver: syslog}}}";
+        let confined = plain.replace("logging", "security_opt: [apparmor=web], logging");
+        let plan = |settings: &StackSettings, options: &Options| {
+            let mut cluster = Cluster::running(plain);
+            cluster.facts.record.as_mut().unwrap().settings = settings.clone();
+            cluster.plan(&confined, options).unwrap()
+        };
+
+        // The key changes no definition.
+        let (_, refused) = plan(&StackSettings::default(), &Options { force: true, ..Options::default() });
+        assert!(errors(&refused).ends_with("remove the entry; --accept=ignored:apparmor accepts this\n"));
+        assert_eq!((refused.errors.len(), refused.warnings.len()), (1, 1), "{refused:?}");
+
+        let (accepted, findings) = plan(&StackSettings::default(), &accepting("ignored:apparmor"));
+        assert_eq!(errors(&findings), "");
+        assert_eq!(errors(&plan(&accepted.settings, &Options::default()).1), "");
+
+        let mut rollback = Plan { settings: accepted.settings, is_compose: true, ..Plan::default() };
+        repeats::leave_out(&mut rollback, None, &Options::default(), &mut Findings::default());
+        assert_eq!(errors(&plan(&rollback.settings, &Options::default()).1), "");
+    }
+
+    #[test]
+    fn a_single_instance_does_not_share_its_data_directory_with_its_replacement() {
+        let losses = |order: &str, count: u32, mount: &str, action: Action, options: &Options| {
+            let mut stack = stack(json!([{
+                "id": "/shop/db", "instances": count, "labels": {UPDATE_ORDER_LABEL: order},
+                "container": {"docker": {"image": "db"}, "volumes": [{"containerPath": mount, "mode": "RW"}]},
+            }]));
+            let image = client::view(&json!({"volumes": ["/var/lib/db"]}));
+            stack.objects[0].definition.app_mut().unwrap().set_resolved_image("db", &image);
+
+            let mut findings = Findings::default();
+            check(&Plan { stack, actions: vec![action], ..Plan::default() }, options, &mut findings);
+            findings.losses.len()
+        };
+        let plain = &Options::default();
+
+        assert_eq!(losses(START_FIRST, 1, "/var/lib/db", Action::Create, plain), 1);
+        assert_eq!(losses(START_FIRST, 1, "/var/lib", Action::Create, plain), 1);
+        assert_eq!(losses(START_FIRST, 1, "/var/lib/db", Action::Create, &accepting("overlap:/shop/db")), 0);
+        assert_eq!(losses(START_FIRST, 1, "/var/lib/db", Action::Keep, plain), 0);
+        assert_eq!(losses(START_FIRST, 1, "/uploads", Action::Create, plain), 0);
+        assert_eq!(losses(START_FIRST, 2, "/var/lib/db", Action::Create, plain), 0);
+        assert_eq!(losses("stop-first", 1, "/var/lib/db", Action::Create, plain), 0);
+    }
+}
