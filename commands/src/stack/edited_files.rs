@@ -9,6 +9,7 @@ use stack::logic::definitions::define::define;
 use stack::logic::definitions::earlier_rules;
 use stack::logic::files::edited_files::{self, Edits, has_files};
 use stack::logic::images::build::Work;
+use stack::logic::inputs::find_unset_in_files;
 use stack::logic::planner::facts::Halt;
 use stack::logic::planner::findings::Findings;
 use stack::logic::planner::options::Options;
@@ -54,6 +55,19 @@ pub(crate) async fn store(
             "{}: keeps its deployed files, since the last `up` was in {last_directory}",
             record.name
         ));
+        return Ok(BTreeMap::new());
+    }
+
+    deployed.retain(|name, _| {
+        let unset = find_unset_in_files(project, name, record.settings.inputs.as_deref());
+        if let Some(variable) = unset {
+            print::note(format_args!(
+                "{name}: keeps its deployed files, since the variable {variable} is not set"
+            ));
+        }
+        unset.is_none()
+    });
+    if deployed.is_empty() {
         return Ok(BTreeMap::new());
     }
 

@@ -4,6 +4,7 @@ pub mod definitions;
 pub mod files;
 pub mod health;
 pub mod images;
+pub mod inputs;
 pub mod network;
 pub mod placement;
 pub mod planner;

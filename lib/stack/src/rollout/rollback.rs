@@ -262,7 +262,11 @@ impl Rollback {
             result => result.with_context(|| format!("the rollback to release {number} has failed"))?,
         };
 
-        let settings = StackSettings { separation: plan.separation.result, ..plan.settings.clone() };
+        let settings = StackSettings {
+            separation: plan.separation.result,
+            inputs: plan.inputs.clone(),
+            ..plan.settings.clone()
+        };
         lease.update(StackChange::Begin { origin: restored.final_origin(), settings }).await?;
         Box::pin(release::keep_restored(lease, restored, &outcome)).await;
         let verb = if *stays { "still runs" } else { "rolled back to" };

@@ -90,6 +90,7 @@ pub fn after_apply(plan: &Plan) -> StackSettings {
     let objects = &plan.stack.objects;
     let mut settings = plan.settings.clone();
     settings.separation = plan.separation.result;
+    settings.inputs.clone_from(&plan.inputs);
     settings.images.retain(|id, _| !objects.iter().any(|object| object.id == *id && is_applied(object)));
     // A name stays marked as pulled until all objects that use it have been applied.
     settings.pulled.retain(|name| {

@@ -11,6 +11,7 @@ use model::networks::REPLICA_ADDRESSES;
 use model::overview::FieldChange;
 use model::replicas::replica_of;
 use model::secrets::copies::without_digest;
+use model::stack_inputs::StackInputs;
 use model::stacks::{Origin, StackSettings};
 use model::volumes::VolumeRecord;
 use serde_json::Value;
@@ -115,6 +116,8 @@ pub struct Plan {
     /// What the stack's record gets.
     pub origin: Origin,
     pub settings: StackSettings,
+    /// Replaces [`StackSettings::inputs`] once the plan is carried out.
+    pub inputs: Option<Box<StackInputs>>,
     /// Texts that [`Plan::describe`] must not print.
     pub passwords: Passwords,
     /// Whether `passwords` may lack some. A rollback doesn't know the variables that the last apply has interpolated.

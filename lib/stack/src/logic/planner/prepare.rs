@@ -37,6 +37,7 @@ use crate::logic::definitions::{
 use crate::logic::files::project_files::{self, Directory};
 use crate::logic::files::{in_place, outdated_secrets, secrets};
 use crate::logic::images::{pull_secret, separate_jobs};
+use crate::logic::inputs;
 use crate::logic::network::default_route::{Assignment, shadowing};
 use crate::logic::network::{
     addresses, firewall, networks, port_limits, ports, real_ports, routes, separation, subnet,
@@ -88,6 +89,7 @@ pub fn plan(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Fi
     }
     shadowing::check(facts, &plan, &mut findings)?;
     privileges::check(facts, &plan, &mut findings)?;
+    inputs::check(facts, source.project(), &mut plan, &options, &mut findings);
     capacity::check(facts, &plan, &mut findings)?;
     replica_volumes::check_scheduler(facts, &plan, &mut findings)?;
     outdated_secrets::check_newer(facts, &plan, &mut findings)?;

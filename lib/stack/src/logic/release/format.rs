@@ -15,6 +15,7 @@ use api::labels::{INSTANCES_LABEL, STOPPED_FOR_VOLUME_LABEL, STOPPED_LABEL};
 use client::masking::Passwords;
 use compose::stack::{Kind, Object, PlacementSet, Stack};
 use model::image_pull::{ImageInfo, RESOLVED_FIELD, is_tag};
+use model::stack_inputs::StackInputs;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -48,6 +49,9 @@ pub struct Release {
     /// The ids of the services that were broken before its deploy. The release is good if all others work.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub excused: BTreeSet<String>,
+    /// What it was deployed with. A rollback gives that back to the stack's record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub inputs: Option<Box<StackInputs>>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -145,6 +149,7 @@ impl Release {
             external_secrets: secrets.filter(|path| text.contains(&json!(path).to_string())).collect(),
             passwords: plan.passwords.found_in(&definitions),
             excused: plan.broken.excused.clone(),
+            inputs: plan.inputs.clone(),
             objects,
             placement_sets,
             needs_dns: stack.needs_dns,

@@ -169,6 +169,10 @@ impl Restored {
             // One-shot jobs are spared, so these have a schedule, and would go on running rejected code.
             plan.former_kinds.extend(plan.removal.deleted.extract_if(.., |key| key.kind == Kind::Job));
         }
+        if let Some(restored) = &self.release.inputs {
+            // A release has the inputs of its first deploy. The same values may have come from variables since.
+            plan.inputs = crate::logic::inputs::merge(restored, &plan.inputs.take().unwrap_or_default());
+        }
         plan.is_rollback = true;
         plan.guesses_passwords = self.is_compose();
         plan.settings.rollback_target = Some(self.summary.number);

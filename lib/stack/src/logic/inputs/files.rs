@@ -1,0 +1,63 @@
+//! Reports the passwords and the data that services would lose because a Compose file is left out.
+
+use std::collections::BTreeSet;
+
+use compose::Project;
+use model::project_files::is_project_volume;
+use model::stack_inputs::StackInputs;
+
+use super::{Service, effects};
+use crate::logic::planner::findings::Findings;
+use crate::logic::planner::losses::LossKind;
+
+/// Compose reads such a file unless the command has `-f`.
+pub fn is_override(file: &str) -> bool {
+    file.contains(".override.")
+}
+
+/// The files of the last deploy that are missing, unless the command names others in their place.
+pub fn forgotten<'a>(project: &Project, last: &'a StackInputs) -> Vec<&'a str> {
+    let files = &project.inputs.files;
+    if !files.difference(&last.files).all(|file| is_override(file)) {
+        return Vec::new();
+    }
+    last.files.iter().filter(|file| !files.contains(*file)).map(String::as_str).collect()
+}
+
+pub(super) fn check(
+    project: &Project,
+    services: &[Service<'_>],
+    last: &StackInputs,
+    findings: &mut Findings,
+) {
+    let Some(file) = forgotten(project, last).pop() else { return };
+
+    for service in services.iter().filter(|service| service.is_replaced) {
+        let Some(old) = service.deployed else { continue };
+        let new = &service.object.definition;
+        let problem = |what: String| {
+            let message = format!(
+                "{} would lose {what}, and the file {file} of the last deploy is missing",
+                service.name
+            );
+            service.object.location.problem(message)
+        };
+
+        let variables = effects::environment(new);
+        for (name, value) in effects::environment(old) {
+            if !value.is_empty()
+                && effects::is_password(&name, &value)
+                && variables.get(&name) != Some(&value)
+            {
+                findings.add_loss(LossKind::Unset, &name, problem(format!("the value of {name}")));
+            }
+        }
+
+        // A project's directory is often mounted only for development.
+        let mut lost: BTreeSet<String> = &effects::data(old) - &effects::data(new);
+        lost.retain(|path| !is_project_volume(path));
+        for path in lost {
+            findings.add_loss(LossKind::Volume, &path, problem(format!("its data in {path}")));
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! Reports the variables that would lose their values.
+
+use std::collections::BTreeMap;
+
+use compose::{Problem, Project, VariableUse};
+use model::stack_inputs::StackInputs;
+
+use super::Service;
+use super::effects::{self, MOUNT_KEYS};
+use crate::logic::planner::findings::Findings;
+use crate::logic::planner::losses::LossKind;
+
+/// Reports each variable once, at its first use.
+pub(super) fn check(
+    project: &Project,
+    services: &[Service<'_>],
+    last: &StackInputs,
+    findings: &mut Findings,
+) {
+    let mut losses = BTreeMap::<&str, Problem>::new();
+    for service in services {
+        let is_affected = |found: &&VariableUse| {
+            let is_unused = service.is_one_off && (found.key == "ports" || found.is_for_ingress());
+            service.is_replaced
+                && !is_unused
+                && !effects::is_harmless(found, service.deployed, &service.object.definition)
+        };
+        let lost = service.uses.iter().copied().filter(|found| is_lost(found, project, last));
+        let lost_in_build = service.build_uses.iter().copied().filter(|found| is_lost(found, project, last));
+        for found in lost.filter(is_affected).chain(lost_in_build) {
+            let message = describe(&found.name, &last.variables[&found.id()]);
+            losses.entry(&found.name).or_insert_with(|| found.at.problem(message));
+        }
+
+        for file in project.inputs.optional_env_files.iter().filter(|file| file.service == service.name) {
+            if file.variables.is_none() && service.is_replaced {
+                let names = last.optional_passwords.get(&file.name).into_iter().flatten();
+                for name in names.filter(|name| is_dropped(name, service)) {
+                    losses.entry(name).or_insert_with(|| file.at.problem(describe(name, &file.name)));
+                }
+            }
+        }
+    }
+
+    for (name, problem) in losses {
+        findings.add_loss(LossKind::Unset, name, problem);
+    }
+}
+
+/// Reports the critical variables that would come from `.env`, because the checkout's `--env_file` is forgotten.
+pub(super) fn check_env_file(
+    project: &Project,
+    services: &[Service<'_>],
+    last: &StackInputs,
+    findings: &mut Findings,
+) {
+    let is_missing = |file: &&String| !file.is_empty() && !project.inputs.env_files.contains(*file);
+    for service in services.iter().filter(|service| service.is_replaced) {
+        for found in service.uses.iter().filter(|found| found.env_file == ".env") {
+            if let Some(file) = last.variables.get(&found.id()).filter(is_missing)
+                && effects::is_critical(found, last.passwords.contains(&found.id()))
+                && !effects::is_harmless(found, service.deployed, &service.object.definition)
+            {
+                let name = &found.name;
+                let message = format!(
+                    "the variable {name} would come from .env instead of {file}; give that with --env_file"
+                );
+                findings.add_loss(LossKind::Unset, name, found.at.problem(message));
+            }
+        }
+    }
+}
+
+/// A variable of a service's mounted files that has lost its value, such as one in the `content` of a config.
+pub fn find_unset_in_files<'a>(
+    project: &'a Project,
+    service: &str,
+    last: Option<&StackInputs>,
+) -> Option<&'a str> {
+    let may_be_lost = |found: &VariableUse| match last {
+        Some(last) => is_lost(found, project, last),
+        None => found.value.is_none() && found.default.is_none(),
+    };
+    let mut uses = project.variable_uses(service).into_iter();
+    let lost = uses.find(|found| MOUNT_KEYS.contains(&found.key.as_str()) && may_be_lost(found))?;
+    Some(lost.name.as_str())
+}
+
+/// Whether a variable had a value, and nothing safe stands in for it. A default does, unless the whole env file is missing:
+/// one without this variable has been edited, and the shell's variables differ from one command to the next.
+fn is_lost(found: &VariableUse, project: &Project, last: &StackInputs) -> bool {
+    let id = found.id();
+    let (None, Some(env_file)) = (&found.value, last.variables.get(&id)) else { return false };
+
+    let lacks_file = !env_file.is_empty() && !project.inputs.env_files.contains(env_file);
+    found.default.is_none() || (lacks_file && effects::is_critical(found, last.passwords.contains(&id)))
+}
+
+/// Whether a service would lack a variable that it has, or may have had before `down`.
+fn is_dropped(name: &str, service: &Service<'_>) -> bool {
+    let has_it = |definition| effects::environment(definition).contains_key(name);
+    service.deployed.is_none_or(has_it) && !has_it(&service.object.definition)
+}
+
+fn describe(name: &str, env_file: &str) -> String {
+    if env_file.is_empty() {
+        format!("the variable {name} is not set, but had a value at the last deploy; set it")
+    } else {
+        format!("the variable {name} is not set, but had a value from {env_file} at the last deploy; set it")
+    }
+}
