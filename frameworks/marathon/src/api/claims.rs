@@ -3,25 +3,40 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use routing::claims::{Claim, Kind, NameHolders};
+use model::services::STACK_LABEL;
+use routing::claims::{Claim, Kind, NameHolders, of_plain_routes};
 use routing::dns_labels::LabelRule;
+use routing::labels::deployment_group;
 use routing::warning::RouteWarning;
 use scheduling::stack_volumes;
 use security::access::Path;
+use serde::Deserialize;
 use wire::query::encode;
 
 use super::Refusal;
+use super::route_checks::{find_closed_route, find_idle_restriction};
 use super::server::{Api, ApiRequest};
 use crate::logic::{Change, PathId, Spec, View};
 use crate::service::AppClaims;
 
-/// marathon-lb: apps with the same value share their routes.
-const DEPLOYMENT_GROUP: &str = "HAPROXY_DEPLOYMENT_GROUP";
 const MASTER_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// The response to `GET /claims`.
+#[derive(Deserialize)]
+struct ClaimList {
+    claims: Vec<ListedClaim>,
+}
+
+#[derive(Deserialize)]
+struct ListedClaim {
+    name: String,
+    path: String,
+    source: String,
+}
+
 impl Api {
-    /// Refuses a change that exceeds the limits of an app, or adds a name that its team can't have. Names that an app has
-    /// already aren't checked, so it can always be scaled and repaired.
+    /// Refuses a change that exceeds the limits of an app, has a harmful mistake in its labels, or adds a name that it
+    /// can't have. Names that an app has already aren't checked, so it can always be scaled and repaired.
     pub(super) async fn check_claims(
         &self,
         request: &ApiRequest,
@@ -41,6 +56,18 @@ impl Api {
             if let Some(excess) = target.spec.label_claims(framework).excess {
                 return Err(Refusal::rule("/labels", format!("{id}: {excess}")).about(id));
             }
+
+            let stored = view.apps.get(id).map(|app| &**app);
+            let mut mistake = find_idle_restriction(stored, &target.spec);
+            // Other clients than the CLI and the console may mean the labels for a marathon-lb of their own.
+            if mistake.is_none() && request.treats_pods_as_apps() {
+                mistake = stored.and_then(|app| find_closed_route(app, &target.spec));
+            }
+            if let Some(mistake) = mistake {
+                request.check_change(change)?;
+                return Err(Refusal::rule("/labels", format!("{id}: {mistake}")).about(id));
+            }
+
             if is_active {
                 let held = current_spec.map(|spec| spec.claims(id, framework)).unwrap_or_default();
                 added.insert(id.clone(), &target.spec.claims(id, framework) - &held);
@@ -55,7 +82,8 @@ impl Api {
         // Permissions are checked before the master is asked about the names.
         request.check_change(change)?;
         let Some(why) = claims_client.refusal(&added).await else {
-            return Box::pin(self.check_holders(request, &added)).await;
+            Box::pin(self.check_holders(request, &added)).await?;
+            return Box::pin(self.check_kept(request, change, &added)).await;
         };
 
         if request.is_dry_run() {
@@ -82,10 +110,7 @@ impl Api {
             if !teams.contains_key(&team) {
                 let path = format!("/claims?holders={}", encode(team.as_str()));
                 let Some(holders) = self.context.master.get(&path, MASTER_TIMEOUT).await else {
-                    let why = format!(
-                        "the master doesn't say whether the host names of {id} are in use; try again"
-                    );
-                    return Err(Refusal::new(503, why));
+                    return Err(unknown_holders(id));
                 };
                 teams.insert(team.clone(), holders);
             }
@@ -94,6 +119,48 @@ impl Api {
         }
         Ok(())
     }
+
+    /// Refuses the routes that a stack keeps while it is down to workloads outside of stacks. The planner judges those of
+    /// other stacks, and the checks above those that the client may not edit.
+    async fn check_kept(
+        &self,
+        request: &ApiRequest,
+        change: &Change,
+        added: &AppClaims,
+    ) -> Result<(), Refusal> {
+        let mut routes = BTreeMap::<String, (Claim, &PathId)>::new();
+        for (id, names) in added {
+            let Some(target) = change.apps.get(id).and_then(|app| app.target.as_ref()) else { continue };
+            if !target.spec.labels.contains_key(STACK_LABEL) {
+                let plain =
+                    target.spec.named_tasks().into_iter().flat_map(|task| of_plain_routes(&task.labels));
+                routes.extend(
+                    plain.filter(|name| names.contains(name)).map(|name| (name.to_string(), (name, id))),
+                );
+            }
+        }
+        let Some((_, first_id)) = routes.values().next() else { return Ok(()) };
+
+        let list: Option<ClaimList> = self.context.master.get("/claims?source=stack", MASTER_TIMEOUT).await;
+        for ListedClaim { name, path, source } in list.ok_or_else(|| unknown_holders(first_id))?.claims {
+            if source == "stack"
+                && let Some((route, id)) = routes.get(&name)
+                && stack_volumes::may_edit(&request.rights, &path)
+            {
+                let why = format!(
+                    "{id}: the stack {path} keeps {name} while it is down; choose another host name, or run: tepui claim \
+                     release 'host:{}' {path}",
+                    route.host_name().unwrap_or_default()
+                );
+                return Err(Refusal::rule("/labels", why).about(id));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn unknown_holders(id: &PathId) -> Refusal {
+    Refusal::new(503, format!("the master doesn't say whether the host names of {id} are in use; try again"))
 }
 
 /// Warns if another app has the same DNS name, as `/web-shop` and `/shop/web` do. Only a change of one app is checked.
@@ -140,16 +207,16 @@ pub(super) fn route_warnings<'a>(view: &View, apps: &'a [PathId]) -> BTreeMap<&'
     }
 
     for (other, _, goal) in view.run_specs_below(&PathId::root()) {
-        let group = goal.spec.labels.get(DEPLOYMENT_GROUP);
+        let group = deployment_group(&goal.spec.labels);
         let is_rival = |(id, spec): &&(&PathId, &Spec)| {
-            *id != other && (group.is_none() || spec.labels.get(DEPLOYMENT_GROUP) != group)
+            *id != other && (group.is_none() || deployment_group(&spec.labels) != group)
         };
         let conflict = goal.spec.gateway_claims().iter().find_map(|claim| {
             let (id, _) = claimants.get(claim)?.iter().find(is_rival)?;
             let effect = match claim.kind() {
                 Kind::Service => "requests go to either app",
-                _ => "only the app with the larger weight, or else the older one, gets the traffic; if that app is stopped or \
-                      removed, the other one gets it",
+                _ => "only the app with the larger weight, or else the one that had it first, gets the traffic; if that app is \
+                      stopped or removed, the other one gets it",
             };
             let conflict = format!("{claim}: {effect}");
             Some((*id, RouteWarning::Rival { app: id.to_string(), rival: other.to_string(), conflict }))
@@ -179,7 +246,7 @@ mod tests {
             Event::Elected(Box::new(StoredState { epoch: 1, ..StoredState::default() })),
             &mut Vec::new(),
         );
-        let blue_green = json!({"HAPROXY_0_VHOST": "blog.example", DEPLOYMENT_GROUP: "blog"});
+        let blue_green = json!({"HAPROXY_0_VHOST": "blog.example", "HAPROXY_DEPLOYMENT_GROUP": "blog"});
         let apps = [
             ("web", json!({"HAPROXY_0_VHOST": "shop.example"})),
             ("canary", json!({"traefik.frontend.rule": "Host:Shop.Example"})),

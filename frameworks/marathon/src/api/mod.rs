@@ -34,6 +34,7 @@ mod pods;
 mod pods_as_apps;
 mod preflight;
 pub mod refusal;
+mod route_checks;
 mod routes;
 pub mod schema;
 mod selector;

@@ -1,10 +1,12 @@
 //! Effects: everything that the logic can request from the service.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::{DeploymentId, InstanceId, PathId, Version};
 use model::Resources;
 use model::replicas::Replica;
+use routing::claims::Claim;
 
 use super::notice::Notice;
 use super::records::RecordChange;
@@ -27,6 +29,8 @@ pub struct Launch {
     pub has_peers: bool,
     /// The oldest version of the app that is still known.
     pub first_version: Version,
+    /// The routes that it got after that, and when.
+    pub added_routes: BTreeMap<Claim, Version>,
     /// The oldest stored config with the same definition, apart from restarts.
     pub first_config: Version,
     /// The label by which the master checks the placement, if there are named volumes.

@@ -54,6 +54,7 @@ mod restarts;
 mod restore;
 mod roles;
 mod rollback;
+mod route_times;
 mod service_ports;
 pub mod spec;
 mod standing;

@@ -70,6 +70,7 @@ pub(crate) fn example_launch(app: &PathId, spec: &Spec, settings: &Arc<Settings>
         enforces_role: false,
         has_peers: false,
         first_version: Version::default(),
+        added_routes: std::collections::BTreeMap::new(),
         first_config: Version::default(),
         settings: settings.clone(),
     })

@@ -7,7 +7,6 @@ use model::resources::Resource;
 use model::{Milli, Resources};
 use scheduling::LaunchInfo;
 use scheduling::container::Fetch;
-use scheduling::task_labels;
 use sdk::launch::{Command, CommandTask, TaskDescription, labels, volume};
 use wire::v1;
 use wire::v1::container_info::Type;
@@ -15,7 +14,7 @@ use wire::v1::volume::{Source, source};
 
 use super::container::networks;
 use super::environment::{Port, container_variables, ports};
-use super::task::{definition_label, discovery, health_check};
+use super::task::{definition_label, discovery, health_check, routed_labels};
 use crate::logic::Launch;
 use crate::logic::spec::{
     ContainerType, LinuxInfo, Pod, PodCommand, PodContainer, PodResources, PodVolume, VolumeMount,
@@ -117,7 +116,7 @@ fn describe(
             }),
             ..v1::ContainerInfo::default()
         }),
-        labels: task_labels(&container.labels, launch.id.app.as_str())
+        labels: routed_labels(launch, &container.labels)
             .into_iter()
             .chain(launch.volume_label.clone())
             .chain([definition_label(launch)])

@@ -1,9 +1,11 @@
 //! Converts launches of apps to Mesos' `TaskInfo`.
 
+use std::collections::BTreeMap;
+
 use api::labels::DEFINITION_LABEL;
 use model::endpoints::READINESS_GATE;
 use model::services::{ONE_HOST_LABEL, SOLE_INSTANCE_LABEL};
-use routing::claims::CREATED_LABEL;
+use routing::claims::{ADDED_LABEL, CREATED_LABEL};
 use scheduling::container::split_parameters;
 use scheduling::task_labels;
 use sdk::launch::{Command, CommandTask, TaskDescription, labels};
@@ -15,6 +17,9 @@ use super::container::{container, number_replica, port_labels};
 use super::environment::{Port, ports, variables};
 use crate::logic::Launch;
 use crate::logic::spec::{Fetch, HealthCheck, HealthProtocol, IpProtocol, Parameter};
+
+/// Maximum number of routes in [`ADDED_LABEL`]. To a gateway that starts, further ones are as old as the app.
+const MAX_ADDED_ROUTES: usize = 100;
 
 pub fn task_info(launch: &Launch) -> v1::TaskInfo {
     let Launch { id, instance, spec, resources, .. } = launch;
@@ -66,13 +71,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
 
 /// The labels of an app's task: the user's, and those that Marathon adds for the gateway, the agent and the master.
 fn app_labels(launch: &Launch) -> Vec<(String, String)> {
-    let mut labels = task_labels(&launch.spec.labels_with_service_ports(), launch.id.app.as_str());
-    if routing::labels::has_any(&launch.spec.labels)
-        || routing::default_route::is_requested(&launch.spec.labels)
-    {
-        labels.retain(|(key, _)| key != CREATED_LABEL);
-        labels.push((CREATED_LABEL.to_owned(), launch.first_version.to_string()));
-    }
+    let mut labels = routed_labels(launch, &launch.spec.labels_with_service_ports());
     let volumes = launch.spec.container.iter().flat_map(|container| &container.volumes);
     labels.extend(volumes.filter_map(|volume| Some(volume.file_mode?.label(&volume.container_path))));
     labels.extend(launch.volume_label.clone());
@@ -89,6 +88,24 @@ fn app_labels(launch: &Launch) -> Vec<(String, String)> {
     labels.retain(|(key, _)| key != READINESS_GATE);
     if launch.instance.has_readiness_gate(&launch.spec) {
         labels.push((READINESS_GATE.to_owned(), "true".to_owned()));
+    }
+    labels
+}
+
+/// The labels of a task for those of its definition. With routes, it gets the times that the gateway ranks them by.
+pub(super) fn routed_labels(launch: &Launch, defined: &BTreeMap<String, String>) -> Vec<(String, String)> {
+    let mut labels = task_labels(defined, launch.id.app.as_str());
+    if !routing::labels::has_any(defined) && !routing::default_route::is_requested(defined) {
+        return labels;
+    }
+
+    labels.retain(|(key, _)| key != CREATED_LABEL && key != ADDED_LABEL);
+    labels.push((CREATED_LABEL.to_owned(), launch.first_version.to_string()));
+    if !launch.added_routes.is_empty() {
+        let added = launch.added_routes.iter().take(MAX_ADDED_ROUTES);
+        let times: serde_json::Value =
+            added.map(|(route, since)| (route.to_string(), since.to_string())).collect();
+        labels.push((ADDED_LABEL.to_owned(), times.to_string()));
     }
     labels
 }

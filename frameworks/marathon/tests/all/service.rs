@@ -236,6 +236,11 @@ async fn the_explanation_of_an_app_names_its_closed_routes() {
         assert_eq!(String::from_utf8_lossy(&stopped.body).trim(), hosts);
     }
 
+    let labels = json!({"HAPROXY_0_VHOST": "a.b", "HAPROXY_0_AUHT": "staff:ann:$6$salt$hash"});
+    let app = json!({"id": "/admin", "cmd": "run 1", "labels": labels}).to_string();
+    let app = HttpRequest::post("/v2/apps", "application/json", app.into());
+    assert_eq!(client.send_request(&api, &app).await.unwrap().status, 422);
+
     let routed = json!({"tepui.stack": "shop", "HAPROXY_0_VHOST": "a.b"});
     for (id, instances, labels) in [
         ("/shop/web", 1, routed.clone()),

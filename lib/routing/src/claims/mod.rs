@@ -2,6 +2,7 @@
 
 mod holders;
 mod requested;
+mod seniority;
 mod standing;
 #[cfg(test)]
 mod tests;
@@ -17,17 +18,16 @@ use serde::{Deserialize, Serialize};
 use crate::labels::{HostPattern, PathPattern};
 
 pub use holders::{NameHolder, NameHolders, OwnedName};
-pub use requested::{MAX_PER_APP, TaskClaims, of_aliases, of_dns_names, of_framework, service_name};
+pub use requested::{
+    MAX_PER_APP, TaskClaims, of_aliases, of_dns_names, of_framework, of_plain_routes, service_name,
+};
+pub use seniority::{ADDED_LABEL, CREATED_LABEL, RouteTimes};
 pub use standing::ClaimVerdict;
 
 /// Longer paths and service names are truncated to this many bytes, which widens the claim.
 const MAX_PREFIX: usize = 200;
 /// Longest DNS name.
 const MAX_DNS_NAME: usize = 253;
-
-/// Task label with the creation time of its app. Of two apps with the same route and weight the older one
-/// wins, even on a gateway that has just started.
-pub const CREATED_LABEL: &str = "TEPUI_APP_CREATED";
 
 /// DC/OS: names below `/service/` that no app can take.
 pub const SCHEDULER_NAMES: [&str; 3] = ["chronos", "marathon", "metronome"];
@@ -118,6 +118,11 @@ impl Claim {
 
     pub fn kind(&self) -> Kind {
         self.kind
+    }
+
+    /// The host name or wildcard of a host or path claim.
+    pub fn host_name(&self) -> Option<&str> {
+        if self.is_ownable() { self.name.split('/').next() } else { None }
     }
 
     /// The number of a port.

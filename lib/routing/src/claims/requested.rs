@@ -97,6 +97,22 @@ impl TaskClaims {
     }
 }
 
+/// The paths of the routes that have neither a weight nor a deployment group. With either, a route asks to stand in for
+/// that of another app, as a canary or a maintenance page does.
+pub fn of_plain_routes(labels: &BTreeMap<String, String>) -> BTreeSet<Claim> {
+    let mut claims = BTreeSet::new();
+    if labels::deployment_group(labels).is_some() {
+        return claims;
+    }
+
+    for route in labels::read(labels, "*").http.iter().filter(|route| route.weight <= 0) {
+        for host in &route.hosts {
+            claims.extend(route.paths.iter().map(|path| Claim::path(host, path)));
+        }
+    }
+    claims
+}
+
 /// The name below `/service/` in the labels of a task.
 pub fn service_name(labels: &BTreeMap<String, String>) -> Option<&str> {
     labels.get(SERVICE_NAME).map(|name| name.trim_matches('/')).filter(|name| !name.is_empty())

@@ -28,9 +28,8 @@ const HARMLESS_ACTIONS: [&str; 7] =
 /// Applies the HAProxy lines in a port's label to `options`, and fails on one that may restrict access. `name` is the
 /// label's key without `HAPROXY_0_`.
 pub(super) fn read(name: &str, text: &str, options: &mut RouteOptions) -> Result<(), String> {
-    let is_template = TEMPLATE_NAMES.iter().any(|part| name.contains(part)) && !VALUE_NAMES.contains(&name);
     // Outside of templates the first line is a plain value, but further lines still end up in HAProxy's configuration.
-    let value_lines = usize::from(!is_template);
+    let value_lines = usize::from(!is_template(name));
     for (number, line) in text.lines().enumerate().skip(value_lines) {
         let words: Vec<&str> = line.split_whitespace().take_while(|word| !word.starts_with('#')).collect();
         // The options of `server` may stand alone.
@@ -49,6 +48,11 @@ pub(super) fn read(name: &str, text: &str, options: &mut RouteOptions) -> Result
         }
     }
     Ok(())
+}
+
+/// Whether all lines of the label with this name are HAProxy's configuration.
+pub(super) fn is_template(name: &str) -> bool {
+    TEMPLATE_NAMES.iter().any(|part| name.contains(part)) && !VALUE_NAMES.contains(&name)
 }
 
 /// Applies a line of a label, and returns whether the route may be open with it.

@@ -11,6 +11,7 @@ mod compression;
 mod cors;
 mod go_pattern;
 mod haproxy_template;
+mod haproxy_typos;
 mod header_edit;
 mod limits;
 mod marathon_lb;
@@ -32,6 +33,7 @@ pub use allowed_network::AllowedNetwork;
 pub use basic_auth::{BasicAuth, HashKind};
 pub use compression::{Compression, Encoding};
 pub use cors::Cors;
+pub use haproxy_typos::find_idle_restrictions;
 pub use header_edit::HeaderEdit;
 pub use limits::MAX_ROUTES;
 pub use marathon_lb::SERVICE_PORTS;
@@ -215,6 +217,12 @@ pub fn has_any(labels: &BTreeMap<String, String>) -> bool {
     [marathon_lb::PREFIX, traefik::PREFIX]
         .into_iter()
         .any(|prefix| with_prefix(labels, prefix).next().is_some())
+}
+
+/// marathon-lb: the apps of a blue-green deployment have the name of their group, and share their routes.
+pub fn deployment_group(labels: &BTreeMap<String, String>) -> Option<&str> {
+    let group = labels.get("HAPROXY_DEPLOYMENT_GROUP").map(|group| group.trim_matches('/'));
+    group.filter(|group| !group.is_empty())
 }
 
 /// Reads all labels of a task. `group` is the gateway's own, as in `HAPROXY_GROUP`.

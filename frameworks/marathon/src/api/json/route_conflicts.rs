@@ -3,16 +3,15 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use routing::claims::Claim;
 use routing::labels::{self, EntryPoints, HostPattern, PathPattern};
 use serde_json::{Value, json};
 
 use crate::logic::spec::Spec;
-use crate::logic::{AppState, PathId, Version, View};
+use crate::logic::{AppState, PathId, SharedSpec, Version, View};
 
 /// The default of the gateway's `--ingress_group`.
 pub(super) const GROUP: &str = "external";
-/// marathon-lb: the apps of a blue-green deployment share their routes.
-const DEPLOYMENT_GROUP: &str = "HAPROXY_DEPLOYMENT_GROUP";
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Place {
@@ -29,20 +28,25 @@ impl Place {
     }
 }
 
-/// An app's rank at a place. As in the gateway, the greatest wins: the larger weight, then the older app, then the
-/// smaller id.
+/// An app's rank at a place. As in the gateway, the greatest wins: the larger weight, then the app that had
+/// the place first, then the smaller id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank<'a> {
     weight: i64,
-    first_version: Reverse<Option<Version>>,
+    since: Reverse<Option<Version>>,
     app: Reverse<&'a PathId>,
 }
 
-impl<'a> Rank<'a> {
-    fn new(id: &'a PathId, app: &AppState, weight: i64) -> Rank<'a> {
-        let first_version = app.record.versions.last().map(|past| past.version);
-        Rank { weight, first_version: Reverse(first_version), app: Reverse(id) }
-    }
+/// The rank of an app at each of its places.
+fn ranks<'a>(id: &'a PathId, app: &AppState, spec: &SharedSpec) -> BTreeMap<Place, Rank<'a>> {
+    let first_version = app.record.versions.last().map(|past| past.version);
+    let added = app.added_routes(spec);
+
+    let rank = |(place, weight): (Place, i64)| {
+        let since = added.get(&Claim::path(&place.host, &place.path)).copied().or(first_version);
+        (place, Rank { weight, since: Reverse(since), app: Reverse(id) })
+    };
+    weights(spec).into_iter().map(rank).collect()
 }
 
 /// Marks those `addresses` of an app for which it gets no request.
@@ -62,24 +66,21 @@ pub fn mark_lost_addresses(view: &View, id: &PathId, addresses: &mut Value) {
 
 /// For each place of an app, the one that gets its requests: the app itself, or a rival with instances.
 fn winners<'a>(view: &'a View, id: &'a PathId) -> BTreeMap<Place, Rank<'a>> {
-    let mut winners = BTreeMap::new();
-    let Some((app, goal)) = view.run_spec(id) else { return winners };
-    for (place, weight) in weights(&goal.spec) {
-        winners.insert(place, Rank::new(id, app, weight));
-    }
+    let Some((app, goal)) = view.run_spec(id) else { return BTreeMap::new() };
+    let mut winners = ranks(id, app, &goal.spec);
     if winners.is_empty() {
         return winners;
     }
-    let group = goal.spec.labels.get(DEPLOYMENT_GROUP);
+    let group = labels::deployment_group(&goal.spec.labels);
     for (rival_id, rival) in view.apps.iter() {
         let Some(goal) = &rival.record.desired else { continue };
-        let shares_routes = group.is_some() && goal.spec.labels.get(DEPLOYMENT_GROUP) == group;
+        let shares_routes = group.is_some() && labels::deployment_group(&goal.spec.labels) == group;
         if shares_routes || view.counted_instances(rival_id).next().is_none() {
             continue;
         }
-        for (place, weight) in weights(&goal.spec) {
+        for (place, rank) in ranks(rival_id, rival, &goal.spec) {
             if let Some(winner) = winners.get_mut(&place) {
-                *winner = Rank::new(rival_id, rival, weight).max(*winner);
+                *winner = rank.max(*winner);
             }
         }
     }

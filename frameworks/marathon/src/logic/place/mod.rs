@@ -570,6 +570,7 @@ impl State {
         let first_config = self.apps.get(app).map_or(goal.config, |app| app.first_config_like(goal));
         Launch {
             replica: goal.recorded_replica(app, &record),
+            added_routes: self.apps.get(app).map(|app| app.added_routes(&spec)).unwrap_or_default(),
             id,
             instance: record,
             spec,

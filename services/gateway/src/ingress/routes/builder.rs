@@ -12,7 +12,7 @@ use model::endpoints::{EndpointStatus, serving_status};
 use model::limits::Usage;
 use model::resources::Ranges;
 use model::services::STACK_LABEL;
-use routing::claims::{Claim as Name, ClaimVerdict, Kind, TaskClaims};
+use routing::claims::{Claim as Name, ClaimVerdict, Kind, RouteTimes, TaskClaims};
 use routing::default_route::{self, DefaultRoutes};
 use security::access::PATH_LABEL;
 use serving::problems::{Problem, ProblemKind, ProblemList};
@@ -20,6 +20,7 @@ use serving::problems::{Problem, ProblemKind, ProblemList};
 use super::claims::{AppClaims, Claim, Claimant, Claims, Place};
 use super::holds::{Labels, RouteHold, Wanted, created, service_path, stop_command};
 use super::ports::{fixed_address, port_index};
+use super::seniority::{self, Seniorities};
 use super::{RoutingTable, Workload};
 use crate::ingress::instances::Instance;
 use crate::ingress::labels::{self, EntryPoints, Exposure, Exposures, PortChoice, RouteOptions};
@@ -45,9 +46,8 @@ struct AppId {
 struct App {
     /// Apps with lower numbers were there earlier. It is 0 until the app's first build.
     number: u64,
-    /// See [`Claimant::seniority`].
-    seniority: u64,
-    /// The creation time that goes with the seniority. It restores the order after a restart.
+    seniorities: Seniorities,
+    /// Its creation time, which restores the order after a restart.
     since: Option<String>,
     /// The paths of the services for which it [holds](super::holds) its routes. Only a deployment group has several.
     holders: BTreeSet<String>,
@@ -78,6 +78,10 @@ impl Version {
         let mut problems = remove_forbidden_ports(&mut exposures, allowed_ports, workload);
         for problem in &exposures.problems {
             let cause = format!("a route is closed: {problem}");
+            problems.push(workload.problem(ProblemKind::RouteClosed, cause, "correct the label"));
+        }
+
+        for (_, cause) in routing::labels::find_idle_restrictions(task_labels) {
             problems.push(workload.problem(ProblemKind::RouteClosed, cause, "correct the label"));
         }
 
@@ -135,9 +139,13 @@ impl TableBuilder {
 
     /// Adds the apps that held their routes before a restart.
     pub(in crate::ingress) fn restore(&mut self, holds: &[RouteHold], now: Instant) {
-        for RouteHold { framework, name, since, holders, labels } in holds.iter().cloned() {
+        for RouteHold { framework, name, since, route_times, holders, labels } in holds.iter().cloned() {
             let mut app = App { since, holders, ..App::new(&name, &labels, now) };
-            app.versions.push(Version::read(&labels, &self.group, &self.allowed_ports, &app.workload));
+            let version = Version::read(&labels, &self.group, &self.allowed_ports, &app.workload);
+            app.seniorities.add(&version.owned, &RouteTimes::read(&labels));
+            app.seniorities.restore(&route_times, app.since.as_ref());
+            app.versions.push(version);
+
             let team = ClaimVerdict::read(&labels).team;
             self.apps.insert(AppId { framework: framework.as_str().into(), name, team }, app);
         }
@@ -174,7 +182,7 @@ impl TableBuilder {
         self.update_apps(&tasks, now);
         self.update_holders(&tasks);
         self.number_new_apps();
-        self.share_seniority();
+        self.number_new_routes();
         self.holds = self.apps.iter().filter_map(|(id, app)| app.hold(id)).collect();
         Some(self.table(&tasks, directory, now))
     }
@@ -199,30 +207,14 @@ impl TableBuilder {
         for app in new_apps {
             self.next_number += 1;
             app.number = self.next_number;
-            app.seniority = self.next_number;
         }
     }
 
-    /// Gives the apps of a stack that share a route the seniority of the oldest. So the route stays in the stack when
-    /// it passes to a renamed service, a deployment group or a maintenance page.
-    fn share_seniority(&mut self) {
-        let mut oldest = BTreeMap::new();
-        for app in self.apps.values() {
-            for route in app.stack_routes() {
-                let age = (app.seniority, app.since.clone());
-                let known = oldest.entry(route).or_insert_with(|| age.clone());
-                *known = age.min(known.clone());
-            }
-        }
-
-        for app in self.apps.values_mut() {
-            if let Some((seniority, since)) =
-                app.stack_routes().iter().filter_map(|route| oldest.get(route)).min()
-            {
-                app.seniority = *seniority;
-                app.since.clone_from(since);
-            }
-        }
+    fn number_new_routes(&mut self) {
+        let mut apps: Vec<&mut App> = self.apps.values_mut().collect();
+        apps.sort_by_key(|app| app.number);
+        let parties = apps.into_iter().map(|app| (app.workload.stack.as_ref(), &mut app.seniorities));
+        seniority::update(&mut parties.collect::<Vec<_>>(), &mut self.next_number);
     }
 
     /// Records the labels of all apps, and removes the absent ones that have lost a host name.
@@ -287,7 +279,7 @@ impl TableBuilder {
             }
 
             let app_claims = app.claims(tasks, directory, self, &mut instances, &mut problems);
-            claims.add(&app.claimant(), app_claims);
+            claims.add(&app.claimant(), &app.seniorities, app_claims);
             let app_instances = std::mem::take(&mut instances.present);
             app.outage.observe_instances(app_instances.len(), now);
             upstreams.push((app.workload.clone(), app_instances.values().cloned().collect()));
@@ -329,8 +321,11 @@ impl TableBuilder {
                 name.kind() == Kind::Host && !app.versions.iter().any(|version| version.owned.contains(name))
             };
             gained.extend(new.owned.iter().filter(is_gained).cloned());
+            app.seniorities.add(&new.owned, &RouteTimes::read(&task.labels));
             app.versions.push(new);
         }
+
+        app.seniorities.retain(|name| app.versions.iter().any(|version| version.owned.contains(name)));
         gained
     }
 }
@@ -376,10 +371,9 @@ fn exposed_tasks(directory: &Directory) -> (BTreeMap<AppId, Tasks<'_>>, u64) {
     (apps, hasher.finish())
 }
 
-/// marathon-lb: apps of a blue-green deployment have the name of their group, and share their routes.
+/// The apps of a deployment group have its name.
 fn app_name(task: &Task) -> String {
-    let group = task.labels.get("HAPROXY_DEPLOYMENT_GROUP").map(|group| group.trim_matches('/'));
-    if let Some(group) = group.filter(|group| !group.is_empty()) {
+    if let Some(group) = routing::labels::deployment_group(&task.labels) {
         return group.to_owned();
     }
     match &task.discovery {
@@ -431,7 +425,7 @@ impl App {
         let stack = stack.filter(|stack| parent == Some(stack.as_str()));
         App {
             number: 0,
-            seniority: 0,
+            seniorities: Seniorities::default(),
             since: created(labels).cloned(),
             holders: BTreeSet::new(),
             versions: Vec::new(),
@@ -447,13 +441,6 @@ impl App {
         self.versions.iter().rev().map(|version| &version.labels).min_by_key(|labels| created(labels))
     }
 
-    /// Its paths and ports, each with its stack; none outside of stacks.
-    fn stack_routes(&self) -> Vec<(String, Name)> {
-        let Some(stack) = &self.workload.stack else { return Vec::new() };
-        let names = self.versions.iter().flat_map(|version| &version.owned);
-        names.filter(|name| name.kind() != Kind::Host).map(|name| (stack.clone(), name.clone())).collect()
-    }
-
     fn hold(&self, id: &AppId) -> Option<RouteHold> {
         if self.holders.is_empty() {
             return None;
@@ -462,6 +449,7 @@ impl App {
             framework: id.framework.to_string(),
             name: id.name.clone(),
             since: self.since.clone(),
+            route_times: self.seniorities.save(self.since.as_ref()),
             holders: self.holders.clone(),
             labels: self.oldest_labels()?.clone(),
         })
@@ -471,7 +459,6 @@ impl App {
         Claimant {
             app: self.workload.clone(),
             number: self.number,
-            seniority: self.seniority,
             stop_command: self.workload.stack.as_ref().and_then(|stack| stop_command(stack, &self.holders)),
             outage: self.outage.clone(),
         }

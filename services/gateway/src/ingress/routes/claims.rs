@@ -7,8 +7,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Instant;
 
+use routing::claims::Claim as Name;
 use serving::problems::{Problem, ProblemKind};
 
+use super::seniority::Seniorities;
 use super::{Route, RoutingTable, Workload};
 use crate::ingress::instances::{Instance, Instances};
 use crate::ingress::labels::{HostPattern, PathPattern, RouteOptions};
@@ -23,6 +25,16 @@ pub(super) enum Place {
     Port(u16),
     /// What no route matches on this port of the ingress.
     DefaultRoute(u16),
+}
+
+impl Place {
+    fn name(&self) -> Name {
+        match self {
+            Place::Path(_, host, path) => Name::path(host, path),
+            Place::Port(port) => Name::port(*port),
+            Place::DefaultRoute(_) => Name::catch_all(),
+        }
+    }
 }
 
 impl fmt::Display for Place {
@@ -86,8 +98,6 @@ pub(super) struct Claimant {
     pub(super) app: Workload,
     /// Apps with lower numbers are older.
     pub(super) number: u64,
-    /// The lowest number of the apps of its stack with which it has shared a route.
-    pub(super) seniority: u64,
     /// The command that makes it give up the routes that it holds.
     pub(super) stop_command: Option<String>,
     pub(super) outage: Arc<Outage>,
@@ -97,14 +107,15 @@ pub(super) struct Claimant {
 struct Owner {
     claimant: Claimant,
     claim: Claim,
+    /// Lower for an app that had the place earlier.
+    seniority: u64,
 }
 
 impl Owner {
     /// The greatest wins. Services of one stack have the same seniority, so they stand in for each other.
     fn rank(&self) -> impl Ord + use<> {
         let Claim { has_tasks, is_held, weight, .. } = self.claim;
-        let Claimant { seniority, number, .. } = self.claimant;
-        (has_tasks || is_held, weight, Reverse(seniority), has_tasks, Reverse(number))
+        (has_tasks || is_held, weight, Reverse(self.seniority), has_tasks, Reverse(self.claimant.number))
     }
 }
 
@@ -117,11 +128,12 @@ pub(super) struct Claims {
 }
 
 impl Claims {
-    /// Adds an app's claims. The larger weight wins, then the older app. Apps without tasks come last, unless
-    /// they hold their routes.
-    pub(super) fn add(&mut self, claimant: &Claimant, claims: AppClaims) {
+    /// Adds an app's claims. The larger weight wins, then the app that had the place first. Apps without tasks come last,
+    /// unless they hold their routes.
+    pub(super) fn add(&mut self, claimant: &Claimant, seniorities: &Seniorities, claims: AppClaims) {
         for (place, (_, claim)) in claims.0 {
-            let mut owner = Owner { claimant: claimant.clone(), claim };
+            let seniority = seniorities.number_of(&place.name());
+            let mut owner = Owner { claimant: claimant.clone(), claim, seniority };
             if let Some(current) = self.owners.get_mut(&place) {
                 if owner.rank() > current.rank() {
                     std::mem::swap(&mut owner, current);
@@ -133,7 +145,7 @@ impl Claims {
 
                 if owner.claim.has_tasks {
                     let cause = format!(
-                        "{place} belongs to app '{}', which is older or has a larger weight, so app '{}' gets no \
+                        "{place} belongs to app '{}', which had it first or has a larger weight, so app '{}' gets no \
                          requests for it",
                         current.claimant.app.name, owner.claimant.app.name
                     );
@@ -158,7 +170,7 @@ impl Claims {
     /// Makes the table of all apps that got what they claimed.
     pub(super) fn into_table(self, outcomes: &Outcomes) -> RoutingTable {
         let mut table = RoutingTable { is_known: true, ..RoutingTable::default() };
-        for (place, Owner { claimant: Claimant { app, outage, .. }, claim }) in self.owners {
+        for (place, Owner { claimant: Claimant { app, outage, .. }, claim, .. }) in self.owners {
             let instances = Instances::new(claim.instances);
             let counters = if claim.options.is_tcp { Arc::default() } else { outcomes.counters(&app) };
             let route = Arc::new(Route {

@@ -7,7 +7,7 @@ use discovery::logic::Event;
 use model::TaskState::{Failed, Killed, Killing};
 use model::endpoints::{Endpoint, EndpointStatus};
 use model::services::STACK_LABEL;
-use routing::claims::CREATED_LABEL;
+use routing::claims::{ADDED_LABEL, CREATED_LABEL};
 use security::access::PATH_LABEL;
 
 use super::tests::{Cluster, SHOP, key, task};
@@ -73,6 +73,34 @@ fn stack_keeps_its_route_until_it_is_stopped() {
     assert_eq!(cluster.found(URL), "/preview/web 2000");
     cluster.add("again", service("/prod/web", 1000, &[]));
     assert_eq!(cluster.found(URL), "/prod/web 1000");
+}
+
+#[test]
+fn older_stack_that_adds_a_route_ranks_behind_its_holder() {
+    let mut cluster = Cluster::new();
+    cluster.want("/prod/web /staging/web");
+    cluster.add("staging", service("/staging/web", 1000, &[(SHOP.0, "staging.example")]));
+    cluster.add("prod", service("/prod/web", 2000, &[]));
+
+    let added = (ADDED_LABEL, r#"{"path:shop.example/": "3000"}"#);
+    cluster.add("mistake", service("/staging/web", 1000, &[added]));
+    assert_eq!(cluster.found(URL), "/prod/web 2000");
+    cluster.update("staging", Killed, None);
+    cluster.restart_gateway();
+    assert_eq!(cluster.found(URL), "/prod/web 2000");
+
+    // A new gateway has saved nothing.
+    cluster.builder.holds.clear();
+    cluster.restart_gateway();
+    assert_eq!(cluster.found(URL), "/prod/web 2000");
+}
+
+#[test]
+fn restriction_without_effect_is_reported_and_closes_nothing() {
+    let mut cluster = Cluster::new();
+    cluster.add("web", service("/prod/web", 1000, &[("HAPROXY_0_AUHT", "staff:ann:$6$salt$hash")]));
+    assert_eq!(cluster.found(URL), "/prod/web 1000");
+    assert!(format!("{:?}", cluster.builder.problems).contains("HAPROXY_0_AUHT looks like"));
 }
 
 #[test]

@@ -38,6 +38,9 @@ pub(in crate::ingress) struct RouteHold {
     pub(super) framework: String,
     pub(super) name: String,
     pub(super) since: Option<String>,
+    /// For the routes whose time is not `since`, by their claims.
+    #[serde(default)]
+    pub(super) route_times: BTreeMap<String, Option<String>>,
     pub(super) holders: BTreeSet<String>,
     /// Those of one of its tasks.
     pub(super) labels: Labels,

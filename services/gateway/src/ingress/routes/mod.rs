@@ -5,6 +5,7 @@ mod builder;
 mod claims;
 mod holds;
 mod ports;
+mod seniority;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
