@@ -117,7 +117,8 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
                 teardown::run(&clients, name, &removal).await?;
                 Box::pin(kept_images::remove(&clients, &lease, name, &images)).await?;
                 // An older master has no releases, and would refuse the request.
-                if is_deleted && request.volumes && !current.record.releases.is_empty() {
+                let has_remains = !current.record.releases.is_empty() || !current.record.claims.is_empty();
+                if is_deleted && request.volumes && has_remains {
                     lease.update(StackChange::DropReleases).await?;
                 }
                 let is_in_place = in_place::stored(&current.record.settings).is_some();

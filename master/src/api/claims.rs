@@ -19,8 +19,10 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
 
     if is_read(request.method()) {
         let team = query_of(request.uri()).get("holders").map(Path::of);
-        let respond =
-            move |view: &ClientView<'_>| team.as_ref().map_or_else(|| list(view), |team| holders(view, team));
+        let is_only_kept = query_of(request.uri()).get("source") == Some("stack");
+        let respond = move |view: &ClientView<'_>| {
+            team.as_ref().map_or_else(|| list(view, is_only_kept), |team| holders(view, team))
+        };
         return api.encode(&api.encoders, caller, move |_, view| respond(view)).await;
     }
 
@@ -56,13 +58,15 @@ fn may_view(view: &ClientView<'_>, path: &Path) -> bool {
 }
 
 /// Lists the claims that the client may view, including the names that a stack keeps although none of its apps uses them.
-fn list(view: &ClientView<'_>) -> Response<Body> {
+/// With `is_only_kept`, it lists just those.
+fn list(view: &ClientView<'_>, is_only_kept: bool) -> Response<Body> {
     let rows: Vec<&ClaimRow> =
         view.whole.claims.rows().filter(|row| may_view(view, &row.holder.path)).collect();
     let ownable = rows.iter().filter(|row| row.name.is_ownable());
     let used: BTreeSet<(String, &str)> =
         ownable.map(|row| (row.name.to_string(), row.holder.path.as_str())).collect();
-    let mut claims: Vec<Value> = rows.iter().map(|row| json!(row)).collect();
+    let mut claims: Vec<Value> =
+        if is_only_kept { Vec::new() } else { rows.iter().map(|row| json!(row)).collect() };
     for stack in view.whole.stacks.values().filter(|stack| may_view(view, &Path::of(&stack.name))) {
         let is_used = |name: &String| {
             // The empty path sorts first, so this yields all holders of the name.

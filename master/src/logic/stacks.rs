@@ -186,6 +186,7 @@ fn host_data_record(record: &StackRecord) -> Option<StackRecord> {
 /// Sets or, with `None`, removes a record at once, and starts its registry write. The call is answered when that is done.
 /// The content of releases that it no longer lists is removed too.
 fn write(state: &mut State, name: String, record: Option<StackRecord>, call: Option<CallId>) {
+    state.claims.table.follow_stack(state.stacks.get(&name).map(|stack| &**stack), record.as_ref());
     match &record {
         Some(record) => state.stacks.insert(name.clone(), record.clone()),
         None => state.stacks.remove(&name),
@@ -256,6 +257,7 @@ fn decide(
         StackChange::DropReleases => {
             record.releases.clear();
             record.settings.inputs = None;
+            record.claims.clear();
         }
         StackChange::RecordFailure(message) => {
             record.last_result = result(false, &message, &record.origin, kept_release);

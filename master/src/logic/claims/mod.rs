@@ -186,13 +186,16 @@ fn touch_tasks(state: &mut State, is_concerned: impl Fn(&Path) -> bool) {
     }
 }
 
-/// Loads the claims of the registry, after its grants.
+/// Loads the claims of the registry, after its grants and stacks.
 pub(super) fn on_elected(state: &mut State, records: ClaimRecords) {
     // After an upgrade there are teams, but no claims yet.
     let end = state.now + state.settings.agent_reregister_timeout;
     state.claims.adopts_until = records.is_empty().then_some(end);
     state.claims.grants = state.policy.grants.clone();
     state.claims.table = ClaimTable::load(records);
+    for stack in state.stacks.values() {
+        state.claims.table.follow_stack(None, Some(stack));
+    }
     state.claims.table.teams = state.policy.grants.team_paths().into();
 }
 

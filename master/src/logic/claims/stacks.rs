@@ -1,7 +1,7 @@
 //! The host names of workloads and stacks, to which [`NameHolders`] applies its rule.
 //!
 //! A stack owns the names of its apps. Each command that takes its lease copies them into its record, where they outlast
-//! a `down`. A name leaves the record when an app is updated without it, or when it is released.
+//! a `down`. A name leaves the record when an app is updated without it, when it is released, or with the stack's volumes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,7 +66,7 @@ impl ClaimTable {
         stack.claims = stack.claims.union(&names).take(MAX_KEPT).cloned().collect();
         // Outside teams, any stack may take this name when no app has it.
         if !self.teams.contains(&Path::of(&stack.name).top_level()) {
-            stack.claims.remove(&Claim::catch_all().to_string());
+            stack.claims.retain(|name| name != "host:*" && !name.starts_with("path:*/"));
         }
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use model::limits::Usage;
 use model::networks::Subnet;
 use model::problems::Problem;
+use model::stacks::StackRecord;
 use model::{CowMap, FrameworkId};
 use routing::claims::Claim;
 use security::access::Path;
@@ -58,6 +59,13 @@ pub type ClaimChanges = BTreeMap<u64, Option<ClaimRow>>;
 pub(super) enum Refused {
     #[error("{} is taken, or overlaps a name, outside of {owner}; {}", shown(.name), remedy(.name, .owner))]
     Taken { name: Claim, owner: Path },
+    #[error(
+        "{} is taken outside of {owner}: a stack keeps it while it is down; choose another one, or ask that stack's \
+         editors or an admin to run: tepui claim release '{}'",
+        shown(.name),
+        shown(.name)
+    )]
+    Kept { name: Claim, owner: Path },
     #[error("{} is reserved for the cluster; {}", shown(.name), remedy(.name, .owner))]
     Reserved { name: Claim, owner: Path },
     #[error("{name} is outside of {range}, the range of VIPs for teams; {}", remedy(.name, .owner))]
@@ -93,6 +101,8 @@ pub struct ClaimTable {
     /// The number of rows by name and owner, and by owner.
     owners: CowMap<(Claim, Path), usize>,
     counts: CowMap<Path, usize>,
+    /// The number of stacks that have a name in their record, by name and owner. Those records are stored, not this.
+    kept: CowMap<(Claim, Path), usize>,
     last_number: u64,
     /// Changes of this step, for the registry.
     pub(super) unwritten: ClaimChanges,
@@ -146,12 +156,33 @@ impl ClaimTable {
         self.owners.contains(&(name.clone(), owner.clone()))
     }
 
-    /// The other top-level paths that hold the same or an overlapping name. Names that `owner` holds as well don't conflict,
-    /// nor do two paths that are both outside of teams.
+    /// Follows the change of a stack's record; `None` stands for no record.
+    pub(in crate::logic) fn follow_stack(&mut self, old: Option<&StackRecord>, new: Option<&StackRecord>) {
+        if old.map(|stack| &stack.claims) != new.map(|stack| &stack.claims) {
+            old.into_iter().flat_map(kept_names).for_each(|key| decrement(&mut self.kept, &key));
+            new.into_iter().flat_map(kept_names).for_each(|key| increment(&mut self.kept, key));
+        }
+    }
+
+    /// The other top-level paths that hold the same or an overlapping name, or keep it for a stack. Names that `owner` holds
+    /// as well don't conflict, nor do two paths that are both outside of teams.
     pub(super) fn rivals(&self, owner: &Path, name: &Claim) -> BTreeSet<&Path> {
+        let mut rivals = self.rivals_in(&self.owners, owner, name);
+        // Of the stacks that have shared a name, each may return while the others are down.
+        if !self.kept.contains(&(name.clone(), owner.clone())) {
+            rivals.extend(self.rivals_in(&self.kept, owner, name));
+        }
+        rivals
+    }
+
+    fn rivals_in<'a>(
+        &self,
+        index: &'a CowMap<(Claim, Path), usize>,
+        owner: &Path,
+        name: &Claim,
+    ) -> BTreeSet<&'a Path> {
         // Keys are (name, owner), and the root path sorts first.
-        let owners_from =
-            |first: &Claim| self.owners.range((first.clone(), Path::root())..).map(|(key, _)| key);
+        let owners_from = |first: &Claim| index.range((first.clone(), Path::root())..).map(|(key, _)| key);
         // First the name itself and the names that cover it, then the names that have its stem.
         let mut overlapping = Vec::new();
         for covering in name.covering().iter().chain([name]) {
@@ -160,8 +191,11 @@ impl ClaimTable {
         if let Some(stem) = name.stem() {
             overlapping.extend(owners_from(&stem).take_while(|(held, _)| held.has_stem(&stem)));
         }
+
         let is_team = self.teams.contains(owner);
-        overlapping.retain(|(held, path)| (is_team || self.teams.contains(path)) && !self.owns(owner, held));
+        overlapping.retain(|(held, path)| {
+            path != owner && (is_team || self.teams.contains(path)) && !self.owns(owner, held)
+        });
         overlapping.into_iter().map(|(_, path)| path).collect()
     }
 
@@ -191,10 +225,18 @@ impl ClaimTable {
             return Ok(());
         }
         self.check_privileged(owner, name, vips)?;
-        if !self.rivals(owner, name).is_empty() {
-            return Err(Refused::Taken { name: name.clone(), owner: owner.clone() });
+        let rivals = self.rivals(owner, name);
+        if rivals.is_empty() {
+            return Ok(());
         }
-        Ok(())
+
+        let is_only_kept = |rival: &&Path| {
+            self.kept.contains(&(name.clone(), Path::clone(rival))) && !self.owns(rival, name)
+        };
+        if rivals.iter().all(is_only_kept) {
+            return Err(Refused::Kept { name: name.clone(), owner: owner.clone() });
+        }
+        Err(Refused::Taken { name: name.clone(), owner: owner.clone() })
     }
 
     /// Requires that a top-level path can have this many more rows.
@@ -252,6 +294,13 @@ impl ClaimTable {
         decrement(&mut self.counts, &owner);
         self.unwritten.insert(*number, None);
     }
+}
+
+/// The names in a stack's record, each with its owner. Only admins give out the catch-all host, so it isn't among them.
+fn kept_names(stack: &StackRecord) -> impl Iterator<Item = (Claim, Path)> {
+    let owner = Path::of(&stack.name).top_level();
+    let names = stack.claims.iter().filter_map(|name| name.parse::<Claim>().ok());
+    names.filter(|name| name.host_name() != Some("*")).map(move |name| (name, owner.clone()))
 }
 
 fn increment<K: Ord + Clone>(counts: &mut CowMap<K, usize>, key: K) {

@@ -148,7 +148,7 @@ fn a_grant_reaches_only_the_names_and_volumes_of_stacks_at_its_path() {
 }
 
 #[test]
-fn a_stack_owns_neither_the_names_of_other_apps_below_it_nor_anything_against_other_teams_once_down() {
+fn a_stack_does_not_own_the_names_of_other_apps_below_it() {
     let mut cluster = Cluster::with_narrow_grants();
     cluster.up("anna", "/shop", HOSTS[0]).unwrap();
     cluster.declare("/shop/plain", &[HOSTS[1]]).unwrap();
@@ -156,7 +156,61 @@ fn a_stack_owns_neither_the_names_of_other_apps_below_it_nor_anything_against_ot
     let refusal = cluster.up("prod", "/shop/prod", HOSTS[1]).unwrap_err();
     assert!(refusal.contains("belongs to the workload /shop/plain,"), "{refusal}");
     assert!(cluster.up("prod", "/shop/prod", HOSTS[0]).unwrap_err().contains("belongs to the stack /shop,"));
-    cluster.declare("/bank/web", &[HOSTS[0]]).unwrap();
+}
+
+/// A cluster in which the stack `/shop/prod` is down, and had the first host name.
+fn with_stack_down() -> Cluster {
+    let mut cluster = Cluster::with_narrow_grants();
+    cluster.up("anna", "/shop/prod", HOSTS[0]).unwrap();
+    cluster.down("anna", "/shop/prod").unwrap();
+    cluster
+}
+
+#[test]
+fn a_stack_that_is_down_keeps_its_names_from_other_paths_also_after_a_failover() {
+    let mut cluster = with_stack_down();
+    for _ in 0..2 {
+        for app in ["/bank/web", "/blog/web"] {
+            let refusal = cluster.declare(app, &[HOSTS[0]]).unwrap_err();
+            assert!(refusal.ends_with("tepui claim release 'host:a.example'"), "{refusal}");
+            assert!(!refusal.contains("/shop"), "{refusal}");
+        }
+        cluster.declare("/blog/web", &["host:*.example"]).unwrap_err();
+        cluster.launch("web", "/bank/web", &[("HAPROXY_0_VHOST", "a.example")]).unwrap_err();
+        cluster.call("ben", json!({"share": {"name": HOSTS[0], "path": "/bank"}})).unwrap_err();
+
+        cluster = cluster.fail_over(cluster.registry.clone());
+        cluster.subscribe("ops", "marathon", "marathon", "*");
+    }
+    cluster.up("anna", "/shop/prod", HOSTS[0]).unwrap();
+}
+
+#[test]
+fn a_release_or_a_deletion_with_volumes_or_of_the_team_frees_the_names_of_a_stack() {
+    let ways: [fn(&mut Cluster); 3] = [
+        |cluster| cluster.call("anna", json!({"release": {"name": HOSTS[0]}})).unwrap(),
+        |cluster| {
+            for change in
+                [StackChange::Acquire, StackChange::DropReleases, StackChange::Delete(BTreeSet::new())]
+            {
+                cluster.change_stack("anna", "/shop/prod", change).unwrap();
+            }
+        },
+        |cluster| crate::logic::stacks::remove_below(&mut cluster.state, &Path::of("/shop")),
+    ];
+    for free in ways {
+        let mut cluster = with_stack_down();
+        free(&mut cluster);
+        cluster.declare("/bank/web", &[HOSTS[0]]).unwrap();
+    }
+}
+
+#[test]
+fn a_cluster_without_teams_keeps_no_names() {
+    let mut cluster = Cluster::open();
+    cluster.up("ops", "/shop", HOSTS[0]).unwrap();
+    cluster.down("ops", "/shop").unwrap();
+    assert!(cluster.state.stacks.values().all(|stack| stack.claims.is_empty()));
 }
 
 #[test]
