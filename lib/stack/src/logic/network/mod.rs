@@ -8,6 +8,7 @@ pub mod port_holders;
 pub mod port_limits;
 pub mod ports;
 pub mod real_ports;
+pub mod rivals;
 pub mod routes;
 pub mod separation;
 pub mod subnet;

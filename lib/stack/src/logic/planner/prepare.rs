@@ -40,7 +40,7 @@ use crate::logic::images::{pull_secret, separate_jobs};
 use crate::logic::inputs;
 use crate::logic::network::default_route::{Assignment, shadowing};
 use crate::logic::network::{
-    addresses, firewall, networks, port_limits, ports, real_ports, routes, separation, subnet,
+    addresses, firewall, networks, port_limits, ports, real_ports, rivals, routes, separation, subnet,
 };
 use crate::logic::placement::hosts::Hosts;
 use crate::logic::placement::{self, capacity, requirements};
@@ -87,6 +87,7 @@ pub fn plan(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Fi
     if let Some(stand_in) = source.project().and_then(|project| project.stand_in.as_ref()) {
         routes::announce(stand_in, &mut plan, snapshot, &mut findings);
     }
+    rivals::check(facts, &plan, &mut findings)?;
     shadowing::check(facts, &plan, &mut findings)?;
     privileges::check(facts, &plan, &mut findings)?;
     inputs::check(facts, source.project(), &mut plan, &options, &mut findings);

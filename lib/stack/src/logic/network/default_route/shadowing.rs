@@ -1,4 +1,4 @@
-//! Warns about new routes that take traffic from the default route of another project.
+//! Reports new routes that take traffic from the default route of another project.
 
 use std::collections::BTreeSet;
 
@@ -11,6 +11,7 @@ use super::has_label;
 use crate::logic::network::routes::routes_of;
 use crate::logic::planner::facts::{Facts, Step};
 use crate::logic::planner::findings::Findings;
+use crate::logic::planner::losses::LossKind;
 use crate::logic::planner::plan::Plan;
 use crate::logic::planner::probes::Ingress;
 use crate::logic::planner::snapshot::Snapshot;
@@ -24,7 +25,8 @@ pub(super) enum Loss {
     OtherPaths(HostPattern),
 }
 
-/// Adds a note for each loss that the plan causes.
+/// Reports each loss that the plan causes. That of other paths is only a note, since the default route may never have
+/// served that host name.
 pub fn check(facts: &Facts, plan: &Plan, findings: &mut Findings) -> Step<()> {
     let snapshot = &facts.snapshot;
     let selected = plan.stack.objects.iter().filter(|object| !plan.skipped.contains(&object.id));
@@ -33,7 +35,11 @@ pub fn check(facts: &Facts, plan: &Plan, findings: &mut Findings) -> Step<()> {
         if let Ingress::Known(ingress) = facts.ingress()?
             && let Some(text) = describe(&loss, ingress, &plan.stack.name, snapshot)
         {
-            findings.add_lasting_note(object.location.problem(format!("{}: {text}", object.id)));
+            let problem = object.location.problem(format!("{}: {text}", object.id));
+            match loss {
+                Loss::AllHttps => findings.add_loss(LossKind::Host, HostPattern::Any.to_string(), problem),
+                Loss::OtherPaths(_) => findings.add_lasting_note(problem),
+            }
         }
     }
     Ok(())
@@ -60,8 +66,7 @@ pub(super) fn find_losses<'a>(objects: &[&'a Object], snapshot: &Snapshot) -> Ve
     let mut losses = Vec::new();
     for &object in objects {
         let routes = http_routes(&object.definition);
-        let old_routes = snapshot.find(object).map(|deployed| http_routes(&deployed.definition));
-        if routes.iter().any(takes_all_https) && !old_routes.iter().flatten().any(takes_all_https) {
+        if routes.iter().any(takes_all_https) {
             losses.push((object, Loss::AllHttps));
         }
         let hosts: BTreeSet<HostPattern> = routes.into_iter().flat_map(|route| route.hosts).collect();
@@ -74,14 +79,18 @@ pub(super) fn find_losses<'a>(objects: &[&'a Object], snapshot: &Snapshot) -> Ve
 
     // Reading the labels of all apps takes a while in a large cluster.
     if !losses.is_empty() {
-        let deployed = snapshot.objects.values().flat_map(|deployed| http_routes(&deployed.definition));
-        let routed: BTreeSet<HostPattern> = deployed.flat_map(|route| route.hosts).collect();
-        losses.retain(|(_, loss)| !matches!(loss, Loss::OtherPaths(host) if routed.contains(host)));
+        let deployed: Vec<Exposure> =
+            snapshot.objects.values().flat_map(|deployed| http_routes(&deployed.definition)).collect();
+        let routed: BTreeSet<&HostPattern> = deployed.iter().flat_map(|route| &route.hosts).collect();
+        losses.retain(|(_, loss)| match loss {
+            Loss::AllHttps => !deployed.iter().any(takes_all_https),
+            Loss::OtherPaths(host) => !routed.contains(host),
+        });
     }
     losses
 }
 
-/// The note about a loss, if another project has a default route that it affects. It names only an app that the user may see.
+/// The message about a loss, if another project has a default route that it affects. It names only an app that the user may see.
 pub(super) fn describe(
     loss: &Loss,
     ingress: &IngressInfo,
