@@ -11,7 +11,7 @@ use command_line::connection::{self, ChronosFlag, Connection};
 use command_line::flags::{FlagSet, Flags, all_values, repeatable};
 use command_line::invocation::{CommandError, CommandResult, block_on, failed, usage};
 use command_line::print::{self, visible};
-use http::Method;
+use http::{Method, StatusCode};
 use model::flags::invalid_flag;
 use model::time::parse_duration;
 use serde_json::{Value, json};
@@ -74,7 +74,7 @@ pub(super) fn describe(command: Command) -> Command {
     program_arguments(command.arg(file_argument(file)), "Environment variable of its tasks; repeatable.")
         .mut_arg("mem", |mem| mem.short('m'))
         .arg(repeatable("volume", "SOURCE:PATH[:ro]", VOLUME_HELP).short('v'))
-        .about("Create a job, or replace an existing one and show the changes")
+        .about("Create a job, or replace the one of that name and group and show the changes")
         .after_help(
             "FILE may also hold a list of jobs, as `tepui job list --json` and Chronos print it.\n\nExample: tepui job \
              create --name=nightly --schedule='30 2 * * *' --image=busybox --command='echo done'",
@@ -99,6 +99,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let mut refused = Vec::new();
     let work = async {
         if is_dry_run {
+            Box::pin(refuse_other_groups(&chronos, &jobs)).await?;
             return Box::pin(import_jobs::dry_run(&chronos, jobs, adds_defaults, as_json)).await;
         }
         if is_list {
@@ -135,13 +136,25 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Fails as a real run would, if a job has the name of one in another group. The dry run reports all other refusals.
+async fn refuse_other_groups(chronos: &Chronos, jobs: &[Value]) -> anyhow::Result<()> {
+    chronos.require_dry_runs().await?;
+    for job in jobs {
+        match chronos.send(Method::POST, "/iso8601?dryRun=true&sameGroup=true", Some(job)).await {
+            Err(client::Error::Refused { status, .. }) if status != StatusCode::CONFLICT => {}
+            result => drop(result?),
+        }
+    }
+    Ok(())
+}
+
 /// Creates or replaces a job. Prints when it will run, or with `as_json` returns its history instead.
 async fn create(chronos: &Chronos, job: &Value, as_json: bool) -> anyhow::Result<Option<Value>> {
     let Job { name, parents, .. } = view(job);
     let is_dependent = !parents.is_empty();
     let path = if is_dependent { "/dependency" } else { "/iso8601" };
     let replacement = describe_replacement(chronos, &name, path, job).await;
-    chronos.send(Method::POST, path, Some(job)).await?;
+    chronos.send(Method::POST, &format!("{path}?sameGroup=true"), Some(job)).await?;
     replacement.iter().for_each(print::note);
     let Ok(name) = JobName::new(&name) else { return Ok(None) };
     let history = chronos.history(&name).await?;

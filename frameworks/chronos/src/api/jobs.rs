@@ -95,6 +95,7 @@ impl Api {
         let view = request.leader.view();
         let admission = request.admission(&view);
 
+        let has_group = body.get("group").is_some();
         // Clients of the original Chronos don't send the group back. The secrets of a job depend on it, so it is added
         // before the job is read.
         if let (Some(name), None) = (read_name(&body), body.get("group"))
@@ -129,6 +130,10 @@ impl Api {
             // If the master doesn't answer, a role that a job uses already counts as having a quota.
             let has_quota = self.has_quota(&role).await.unwrap_or_else(is_in_use);
             definition.spec.role = has_quota.then_some(role);
+        }
+        if request.parameters.get("sameGroup") == Some("true") {
+            let group = has_group.then_some(definition.spec.group.as_str());
+            admission.require_same_group(&requested_name, &name, group)?;
         }
         admission.admit(&name, &mut definition, &body)?;
         scheduling::check_disk(|| admission.needs_room(&name, &definition))?;

@@ -3,6 +3,7 @@
 
 use security::access::{Action, Object, Path};
 
+use super::Refusal;
 use super::admission::Admission;
 use crate::logic::{JobName, JobState, Spec, Trigger};
 
@@ -63,6 +64,37 @@ impl Admission<'_> {
         spec.is_qualified =
             name != *requested_name || self.view.jobs.get(&name).is_some_and(|job| job.spec.is_qualified);
         name
+    }
+
+    /// Refuses to replace a job of another group than the client means. `group` is the one that it has named. Otherwise
+    /// it means the team in a name such as `TEAM.NAME`, the only path that it may edit, or else the root.
+    pub fn require_same_group(
+        &self,
+        requested_name: &JobName,
+        name: &JobName,
+        group: Option<&str>,
+    ) -> Result<(), Refusal> {
+        let Some(job) = self.view.jobs.get(name) else { return Ok(()) };
+        let stored = Path::of(&job.spec.group);
+        let is_same = match group {
+            Some(group) => Path::of(group) == stored,
+            None => {
+                let prefix = format!("{}.", &stored.top_level().as_str()[1..]);
+                let homes = self.grants.default_paths(self.rights.subject(), &self.rights.roles());
+                let is_at_home =
+                    matches!(homes.as_slice(), [home] if !home.is_root() && home.covers(&stored));
+                stored.is_root() || requested_name.as_str().starts_with(&prefix) || is_at_home
+            }
+        };
+        if is_same {
+            return Ok(());
+        }
+
+        let why = format!(
+            "the job {name} exists in the group {stored}; give --group={stored} to replace it, delete it first to move \
+             it, or choose another name"
+        );
+        Err(Refusal::new(409, why))
     }
 
     /// The name under which a team's job is stored: its existing name, `TEAM.NAME` if others own `name`, or else `name`.

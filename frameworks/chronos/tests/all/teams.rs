@@ -89,6 +89,29 @@ fn jobs_that_violate_their_policy_are_refused() {
 }
 
 #[test]
+fn creating_a_job_replaces_only_one_of_the_same_group() {
+    let mut chronos = Scheduler::new();
+    for (name, group) in [("backup", "/shop/prod"), ("shop.report", "/shop"), ("tidy", "")] {
+        chronos.put(name, json!({"group": group, "schedule": "@daily"}));
+    }
+    let rights = AccessPolicy::default().rights(Subject::named("ops"));
+    let admin = Admission { view: &chronos.view(), grants: &AccessRecord::default(), rights: &rights };
+    let replaces = |client: &Admission<'_>, name: &str, group: Option<&str>| {
+        client.require_same_group(&job(name), &job(name), group).is_ok()
+    };
+
+    for group in [None, Some("/blog"), Some("/shop/staging")] {
+        assert!(!replaces(&admin, "backup", group), "{group:?}");
+    }
+    assert!(!replaces(&admin, "tidy", Some("/shop")));
+    assert!(replaces(&admin, "backup", Some("/shop/prod")) && replaces(&admin, "shop.report", None));
+    assert!(replaces(&admin, "tidy", None) && replaces(&admin, "new", Some("/blog")));
+    assert!(as_member(&chronos, |anna| replaces(anna, "backup", None)));
+    // Chronos' own clients send no group, and update by name.
+    assert_eq!(admin.default_group(&job("backup")).as_deref(), Some("/shop/prod"));
+}
+
+#[test]
 fn mount_targets_are_validated_in_a_cluster_without_policies() {
     let chronos = Scheduler::new();
     let rights = AccessPolicy::default().rights(Subject::named("ops"));
