@@ -1,6 +1,4 @@
-//! `tepui secret delete`: deletes a secret, and names the workloads that use it.
-
-use std::io::{self, IsTerminal as _};
+//! `tepui secret delete`: deletes a secret, after a confirmation if workloads use it.
 
 use clap::{ArgMatches, Command};
 use command_line::flags::{FlagSet, Flags};
@@ -16,7 +14,7 @@ use crate::volume::confirm;
 
 model::flags! {
     pub struct DeleteFlags {
-        /// Don't ask at a terminal before a secret in use is deleted.
+        /// Don't ask before a secret in use is deleted.
         yes: bool,
         cluster: SecretFlags,
     }
@@ -33,19 +31,19 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let path = path_of(flags, matches)?;
     let as_json = flags.json()?;
-    // Scripts are never asked, so that they keep working. A redirected stderr would hide the prompt.
-    let is_interactive = io::stdin().is_terminal() && io::stderr().is_terminal();
-    let asks = !flags.typed::<DeleteFlags>().yes.get()? && is_interactive;
+    let is_confirmed = flags.typed::<DeleteFlags>().yes.get()?;
+
     let users = users::find(flags);
     let usage = users
         .names(path.as_str())
         .map(|names| format!("{path} is used by {names}; new tasks fail without it"));
     let warnings: Vec<String> = usage.into_iter().chain(users.caveat()).collect();
-    if asks && !warnings.is_empty() {
-        confirm(&warnings.join("; "), false).map_err(failed)?;
+    if !warnings.is_empty() {
+        confirm(&warnings.join("; "), is_confirmed).map_err(failed)?;
     }
+
     send(flags, &HttpRequest { method: Method::DELETE, ..HttpRequest::get(format!("{PATH}{path}")) })?;
-    if !asks {
+    if is_confirmed {
         warnings.iter().for_each(|warning| print::note(visible(&format!("warning: {warning}"))));
     }
     let mut result = json!({"deleted": path.as_str()});

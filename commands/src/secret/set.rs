@@ -5,9 +5,10 @@ use std::path::PathBuf;
 
 use clap::{Arg, ArgMatches, Command};
 use client::secrets::{set_request, without_line_end};
+use command_line::connection::with_master;
 use command_line::flags::{FlagSet, Flags};
 use command_line::input::read_up_to;
-use command_line::invocation::{CommandError, CommandResult, finish, usage};
+use command_line::invocation::{CommandError, CommandResult, failed, finish, usage};
 use command_line::print::{self, visible};
 use command_line::process::forbid_core_files;
 use command_line::prompt::read_hidden;
@@ -16,6 +17,7 @@ use serde_json::json;
 
 use super::users::{self, SecretFlags};
 use super::{path_argument, path_of, send};
+use crate::policy::fetch_grants;
 
 model::flags! {
     pub struct SetFlags {
@@ -48,8 +50,20 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     }
     forbid_core_files();
     let (path, as_json) = (path_of(flags, matches)?, flags.json()?);
-    let value = read_value(flags, &path)?;
-    send(flags, &set_request(&path, value).map_err(usage)?)?;
+    let is_bare = matches.get_one::<String>("path").is_some_and(|name| !name.contains('/'));
+    if is_bare && path.folder() == "/" {
+        refuse_among_teams(flags, &path)?;
+    }
+
+    let mut request = set_request(&path, read_value(flags, &path)?).map_err(usage)?;
+    if path.folder() == "/" {
+        if let Some(why) = users::find(flags).shadowing(&path) {
+            return Err(failed(anyhow::anyhow!(visible(&why))));
+        }
+        request.path.push_str("?checked=true");
+    }
+    send(flags, &request)?;
+
     let text = format!("{path}: set for tasks in {} that start from now on", path.folder());
     let users = users::find(flags);
     let mut result = json!({"set": path.as_str()});
@@ -58,15 +72,21 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     for outdated in users.outdated().iter().filter(|outdated| outdated.secret == path.as_str()) {
         print::note(visible(&format!("note: {}", outdated.problem())));
     }
-    let is_bare = matches.get_one::<String>("path").is_some_and(|name| !name.contains('/'));
     if is_bare && path.folder() == "/" {
         print::note(visible(&format!(
-            "warning: every stack and team can read {path}; to keep it to one stack, set /STACK{path} instead, and run \
+            "warning: every stack can read {path}; to keep it to one stack, set /STACK{path} instead, and run \
              `tepui secret delete {path}`"
         )));
     }
     users::print_caveat(&users);
     finish(printed)
+}
+
+/// Refuses a plain name that would be a secret of the whole cluster, if others than its admins deploy there.
+fn refuse_among_teams(flags: &Flags, path: &SecretPath) -> Result<(), CommandError> {
+    let grants = with_master(flags, async |master| fetch_grants(&master).await)?;
+    let Some(team) = grants.team_paths().pop_first() else { return Ok(()) };
+    Err(usage(format!("give the whole path, such as {team}{path}; or {path}, which all teams can read")))
 }
 
 /// Reads `--from_file` verbatim, or else a prompt or standard input without the line end.

@@ -223,7 +223,8 @@ const REQUESTS: &[(&str, &str)] = &[
     ),
     (
         "/secrets",
-        "GET; `embed=tasks` adds their tasks. PUT `/PATH` with the value (`allow_empty=true`). DELETE `/PATH`. \
+        "GET; `embed=tasks` adds their tasks. PUT `/PATH` with the value (`allow_empty=true`; `checked=true` for a \
+         new `/NAME` that a team has too). DELETE `/PATH`. \
          POST: `{directory, hashes}` (SHA-256); returns keyed `digests`",
     ),
     (

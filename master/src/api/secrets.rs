@@ -55,12 +55,32 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
     let path: SecretPath = segments.join("/").parse().map_err(bad_request)?;
     match method {
         Method::PUT => {
+            if query_of(request.uri()).get("checked") != Some("true") {
+                refuse_shadowing(api, &path, &caller).await?;
+            }
             let secret = seal(api, &path, request, &caller).await?;
             Box::pin(set(api, path, secret, caller)).await
         }
         Method::DELETE => delete(api, path, caller).await,
         _ => Err(not_allowed(&method, "PUT, DELETE")),
     }
+}
+
+/// Refuses a new secret that workloads may get in place of their team's. Only the client can ask the schedulers whether
+/// any definition has the plain name.
+async fn refuse_shadowing(api: &Api, path: &SecretPath, caller: &Caller) -> Result<(), ErrorResponse> {
+    // The write refuses all others, who must not learn the names of secrets.
+    let may_set = api.policy().may(&caller.subject(), Action::ChangeSecret, &Object::at(Path::root()));
+    if !may_set || path.folder() != "/" || !api.handle.view().await.map_err(stopped)?.secrets.may_shadow(path)
+    {
+        return Ok(());
+    }
+
+    let why = format!(
+        "a team has a secret of this name, and its workloads may get {path} instead. Use `tepui secret set {path}`, \
+         which checks that, or add checked=true to the query"
+    );
+    Err(ErrorResponse::new(StatusCode::CONFLICT, &why))
 }
 
 async fn delete(api: &Api, path: SecretPath, caller: Caller) -> HttpResult {

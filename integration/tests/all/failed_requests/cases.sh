@@ -68,6 +68,7 @@ case $1:$2 in
     group:run) tepui app delete --group /group ;;
     group:check) grep "destroying the volume" output ;;
 
+    # These must refuse.
     secret:prepare)
         echo hush | tepui secret set /password
         tepui app show /reader || tepui app create --id=/reader --instances=0 --secret_env=PASSWORD=/password --command=true
@@ -75,7 +76,6 @@ case $1:$2 in
     secret:run) tepui secret delete /password ;;
     secret:check) grep "is used by" output ;;
 
-    # These two must refuse.
     volume:prepare)
         tepui volume create /reports "$(agent_id)"
         tepui job create --name=report --schedule=R/2100-01-01T00:00:00Z/P1D --image="$IMAGE" --volume=reports:/data --command=true

@@ -57,6 +57,8 @@ struct Usage {
     is_outdated: bool,
     /// Whether such a value was set after the stored one, which a restore has brought back.
     is_newer: bool,
+    /// Whether it may have the secret only because none at the root has that name.
+    is_fallback: bool,
 }
 
 /// A workload that runs with another value of a secret than the stored one.
@@ -171,7 +173,12 @@ impl SecretUsers {
             if let Some(secret) = self.locate(source, workload) {
                 // A one-off task may outlive the copy of a mounted file.
                 let is_spent = workload.kind == WorkloadKind::Task && without_digest(&secret).is_some();
-                self.usage(secret, workload).is_required |= is_required && !is_spent;
+                // The master reports only the paths that a task has got, not the names that it has asked for.
+                let is_fallback = workload.kind == WorkloadKind::Task
+                    || source.parse::<SecretPath>().is_ok_and(|path| path.as_str() != secret);
+                let usage = self.usage(secret, workload);
+                usage.is_required |= is_required && !is_spent;
+                usage.is_fallback |= is_fallback;
             }
         }
     }
@@ -213,6 +220,30 @@ impl SecretUsers {
             names.push(format!("and {} more", count - MAX_NAMED));
         }
         (!names.is_empty()).then(|| names.join(", "))
+    }
+
+    /// Why creating a secret at the root could change the value that a workload gets for that name.
+    pub fn shadowing(&self, path: &SecretPath) -> Option<String> {
+        if path.folder() != "/" || self.stored.contains(path.as_str()) {
+            return None;
+        }
+
+        let is_namesake =
+            |stored: &&String| path.in_top_level_of(stored).is_some_and(|it| it.as_str() == *stored);
+        let mut has_namesake = false;
+        for secret in self.stored.iter().filter(is_namesake) {
+            if let Some((workload, _)) = self.users_of(secret).find(|(_, usage)| usage.is_fallback) {
+                return Some(format!(
+                    "{workload} would get {path} instead of {secret}; choose another name, or let it use the whole path"
+                ));
+            }
+            has_namesake = true;
+        }
+
+        // Without the master's answer, no secret is known.
+        let caveat = self.caveat()?;
+        (has_namesake || !self.has_all_secrets)
+            .then(|| format!("{path} could replace a team's secret, and {caveat}"))
     }
 
     /// The users of a secret as the cell of a table.

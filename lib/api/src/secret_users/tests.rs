@@ -42,6 +42,23 @@ fn definitions_are_users_while_nothing_runs() {
 }
 
 #[test]
+fn a_new_shared_secret_must_not_replace_what_a_plain_name_gives() {
+    let shadowing = |users: &SecretUsers, path: &str| users.shadowing(&path.parse().unwrap());
+    let mut known = with_tasks(&json!({}));
+    assert!(shadowing(&known, "/db").unwrap().starts_with("app /shop/web would get /db instead of /shop/db"));
+    assert_eq!(["/spare", "/bank/db"].map(|path| shadowing(&known, path)), [None, None]);
+
+    known.unknown.push("marathon doesn't answer".to_owned());
+    assert!(shadowing(&known, "/spare").is_some() && shadowing(&known, "/license").is_none());
+    assert!(shadowing(&SecretUsers::unavailable("no master".to_owned()), "/license").is_some());
+
+    let stored = ["/db", "/shop/db", "/shop/gone"].map(|path| json!({"path": path}));
+    let renewed = users(json!({"secrets": stored, "tasks": {}}));
+    // The first exists, and the job has the whole path of the second.
+    assert_eq!(["/db", "/gone"].map(|path| shadowing(&renewed, path)), [None, None]);
+}
+
+#[test]
 fn a_missing_secret_with_a_plain_name_is_missing_in_the_team() {
     let missing = lines(&users(json!({"tasks": {}})), &ProblemKind::SecretMissing);
     let line = missing.iter().find(|line| line.starts_with("app /shop/web:")).unwrap();

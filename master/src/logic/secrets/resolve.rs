@@ -30,6 +30,17 @@ fn failed(why: String) -> StatusUpdate {
     StatusUpdate::new(TaskState::Failed, Reason::ContainerLaunchFailed, why)
 }
 
+impl Secrets {
+    /// Whether a new secret at this path could take the place of a team's, for the workloads that use the plain name.
+    pub fn may_shadow(&self, path: &SecretPath) -> bool {
+        // Of the credentials for a registry, the nearest ones win.
+        let is_login = path.as_str()[1..].starts_with(api::registry_login::PREFIX);
+        let is_namesake =
+            |stored: &SecretPath| path.in_top_level_of(stored.as_str()).as_ref() == Some(stored);
+        !is_login && !self.table.contains_key(path) && self.table.keys().any(is_namesake)
+    }
+}
+
 impl<'a> Resolver<'a> {
     pub fn new(secrets: &'a Secrets, grants: &'a AccessRecord) -> Resolver<'a> {
         Resolver { secrets, grants, bytes: 0 }

@@ -148,3 +148,15 @@ fn the_same_value_keeps_its_revision_under_a_new_key() {
     assert_eq!(rotated.next_revision(&both, &path, b"old"), rotated.table[&path].revision);
     assert_ne!(rotated.next_revision(&both, &path, b"new"), rotated.table[&path].revision);
 }
+
+#[test]
+fn only_a_new_shared_secret_can_shadow_that_of_a_team() {
+    let stored = ["/shop/db", "/shop/web/key", "/license", "/shop/license", "/shop/registry-login.docker.io"];
+    let secrets = secrets(&stored.map(|path| (path, &b"x"[..])));
+    let may_shadow = |path: &str| secrets.may_shadow(&path.parse().unwrap());
+
+    assert!(may_shadow("/db"));
+    for path in ["/license", "/key", "/bank/db", "/registry-login.docker.io"] {
+        assert!(!may_shadow(path), "{path}");
+    }
+}
