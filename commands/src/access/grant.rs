@@ -10,9 +10,9 @@ use sdk::http::HttpRequest;
 use security::access::{AccessChange, AccessRecord, Change, Grant, Who};
 use serde_json::json;
 
-use super::root_warning::warn_if_root;
 use super::{
-    ForceFlag, apply, parsed, path_argument, path_of, role_argument, send, sso_groups, who_argument,
+    ForceFlag, apply, parsed, path_argument, path_of, report_policy, role_argument, send, sso_groups,
+    who_argument,
 };
 
 model::flags! {
@@ -20,8 +20,7 @@ model::flags! {
         master: connection::MasterFlag,
         /// For team:NAME, names to add to the team, comma-separated.
         members: Option<String>,
-        /// Exempt the path from the workload policy that it gets in a cluster with teams. Its editors are then root on
-        /// the agents.
+        /// Exempt the path from the workload policy that it would get. Its editors are then root on the agents.
         unrestricted: bool,
         force: ForceFlag,
         json: connection::JsonFlag,
@@ -74,28 +73,18 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 policy.path
             )));
         }
-        send(
-            flags,
-            &client::json_request("/access", &json!(AccessChange::Unrestricted { path: path.clone() })),
-        )?;
+        send(flags, &client::json_request("/access", &json!(AccessChange::Unrestricted { path })))?;
     }
 
-    let gets_policy = !is_exempt && old_grants.needs_policy(&grant);
     let warning = mistyped_holder(&old_grants, &grant.who);
     let success_text = format!("granted: {grant}");
     let code = apply(flags, &Change::Grant(grant.clone()), &success_text)?;
 
     if !is_exempt {
-        warn_if_root(&old_grants, &grant);
+        report_policy(flags, &old_grants, &grant)?;
     }
     if let Some(warning) = warning {
         print::note(print::visible(&warning));
-    }
-    if gets_policy {
-        print::note(print::visible(&format!(
-            "{path} belongs to no team, so it now has a restricted workload policy, but no quota. To lift the policy: \
-             tepui policy set {path} --unrestricted"
-        )));
     }
     Ok(code)
 }

@@ -4,7 +4,6 @@ mod check;
 mod grant;
 mod list;
 mod revoke;
-pub(crate) mod root_warning;
 pub(crate) mod sso_groups;
 mod team;
 mod token;
@@ -14,7 +13,8 @@ use std::str::FromStr;
 
 use anyhow::{Context as _, bail};
 use clap::{Arg, ArgMatches, Command};
-use client::{Master, json_request, view};
+use client::new_tokens::root_warning;
+use client::{Master, decoration, json_request, view};
 use command_line::connection::{Connection, with_master};
 use command_line::flags::Flags;
 use command_line::group::{self, Member, members};
@@ -22,9 +22,10 @@ use command_line::invocation::{CommandError, CommandResult, Invocation, usage};
 use command_line::print::{self, visible};
 use http::StatusCode;
 use sdk::http::HttpRequest;
-use security::access::{AccessRecord, Change, Path};
+use security::access::{AccessRecord, Change, Grant, Path};
 use serde_json::{Value, json};
 
+use crate::policy::fetch_grants;
 use crate::token::api::TokenApi;
 
 const COMMANDS: &[Member] = members![list, grant, revoke, check, team, token];
@@ -114,6 +115,23 @@ fn apply(flags: &Flags, change: &Change, success_text: &str) -> CommandResult {
         Box::pin(api.note_lost_access(&tokens, &[])).await;
         Ok(ExitCode::SUCCESS)
     })
+}
+
+/// Warns if a new grant has got no workload policy, and notes one that it has created.
+fn report_policy(flags: &Flags, old_grants: &AccessRecord, grant: &Grant) -> Result<(), CommandError> {
+    let Some(warning) = root_warning(old_grants, grant) else { return Ok(()) };
+    let grants = with_master(flags, async |master| Ok(decoration(fetch_grants(&master).await)))?;
+    let Some(grants) = grants else { return Ok(()) };
+
+    let path = &grant.path;
+    print::note(visible(&match grants.restrictions_at(path) {
+        Some(_) => format!(
+            "{path} belongs to no team, so it now has a restricted workload policy, but no quota. To lift the policy: \
+             tepui policy set {path} --unrestricted"
+        ),
+        None => format!("warning: {warning}"),
+    }));
+    Ok(())
 }
 
 /// Prints a note if there are several grants, but the initial `everyone admin /` still makes the others ineffective.

@@ -3,23 +3,25 @@
 use std::time::Duration;
 
 use clap::{Arg, ArgMatches, Command};
-use client::new_tokens::ci_token_request;
+use client::new_tokens::{User, ci_token_request, demotion_warning};
 use client::{NewToken, view};
 use command_line::flags::{FlagSet, Flags};
-use command_line::invocation::{CommandResult, finish};
+use command_line::invocation::{CommandResult, failed, finish};
 use command_line::{connection, print};
 use sdk::http::HttpRequest;
 use security::access::{Grant, Role, Who};
 
-use super::root_warning::warn_if_root;
-use super::{parsed, path_argument, path_of, role_argument, send};
+use super::{parsed, path_argument, path_of, report_policy, role_argument, send};
 use crate::token::api::note_if_shortened;
+use crate::volume::confirm;
 
 model::flags! {
     pub struct TokenFlags {
         master: connection::MasterFlag,
         /// How long the token is valid. Default: 90days, or until your own login expires.
         valid: Option<Duration>,
+        /// Don't ask before lowering the role of the name's other tokens.
+        yes: bool,
         json: connection::JsonFlag,
         connection: connection::ConnectionFlags,
     }
@@ -50,8 +52,13 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let path = path_of(matches)?;
 
     let old_grants = view(&send(flags, &HttpRequest::get("/access"))?);
+    let user = User { name: name.to_string(), role: Some(role), is_default_role: false, path: path.clone() };
+    if let Some(warning) = demotion_warning(&old_grants, &user) {
+        confirm(&warning, token_flags.yes.get()?).map_err(failed)?;
+    }
+
     let answer = send(flags, &ci_token_request(&name.to_string(), role, &path, valid))?;
-    warn_if_root(&old_grants, &Grant { who: name, role, path });
+    report_policy(flags, &old_grants, &Grant { who: name, role, path })?;
     note_if_shortened(&answer, valid);
     finish(print::result(as_json, &answer, &view::<NewToken>(&answer).token))
 }

@@ -1,7 +1,9 @@
 //! `tepui policy …`: manages workload policies, one file for each command.
 
+pub(super) mod definitions;
 mod delete;
 mod list;
+pub(super) mod review;
 pub(super) mod rules;
 mod set;
 pub(super) mod workloads;
@@ -10,13 +12,31 @@ use anyhow::Context as _;
 use api::ErrorCode;
 use clap::{Arg, ArgMatches, Command};
 use client::{Master, json_request};
+use command_line::connection::{ChronosFlag, ConnectionFlags, JsonFlag, MarathonFlag, MasterFlag};
 use command_line::group::{self, Member, members};
 use command_line::invocation::{CommandResult, Invocation};
 use sdk::http::HttpRequest;
-use security::access::{AccessChange, AccessRecord};
+use security::access::{AccessChange, AccessRecord, Path};
 use serde_json::json;
 
+use self::definitions::Schedulers;
+use self::review::PolicyChange;
+use self::workloads::{Workloads, named};
+
 const COMMANDS: &[Member] = members![list, set, delete];
+
+model::flags! {
+    /// The flags of the commands that change a policy.
+    pub struct ChangeFlags {
+        master: MasterFlag,
+        marathon: MarathonFlag,
+        chronos: ChronosFlag,
+        /// Don't ask if workloads couldn't restart afterwards, or editors would be root on the agents.
+        yes: bool,
+        json: JsonFlag,
+        connection: ConnectionFlags,
+    }
+}
 
 pub fn describe(command: Command) -> Command {
     group::describe(command, "Restrict what the containers at a path may do", COMMANDS)
@@ -34,6 +54,41 @@ fn path_argument() -> Arg {
 /// Fetches the grants, teams and policies that the client may view.
 pub(super) async fn fetch_grants(master: &Master) -> anyhow::Result<AccessRecord> {
     send(master, &HttpRequest::get("/access")).await
+}
+
+/// Changes the policy at a path once its harm is confirmed, and returns the new grants.
+async fn change_policy(
+    master: &Master,
+    schedulers: &Schedulers<'_>,
+    path: &Path,
+    policy_change: &AccessChange,
+    is_confirmed: bool,
+) -> anyhow::Result<AccessRecord> {
+    let old = fetch_grants(master).await?;
+    let mut new = old.clone();
+    // The master reports an invalid change.
+    if new.apply(policy_change).is_err() {
+        return change(master, policy_change, false).await;
+    }
+
+    let workloads = Workloads::fetch(master).await?;
+    let is_governed = |grants: &AccessRecord| {
+        grants.restrictions_at(path).is_some_and(|restrictions| !restrictions.path.is_root())
+            || grants.unrestricted.iter().any(|exempt| !exempt.is_root() && exempt.covers(path))
+    };
+    if old.was_team_deleted(path) && !is_governed(&old) && is_governed(&new) && !is_confirmed {
+        let leftovers = schedulers.definitions(&workloads, path).await?;
+        let names: Vec<String> = leftovers.iter().map(ToString::to_string).collect();
+        if !names.is_empty() {
+            crate::volume::confirm(
+                &format!("What a deleted team has left can then run again: {}.", named(&names)),
+                false,
+            )?;
+        }
+    }
+
+    PolicyChange { old: &old, new: &new, path }.review(&workloads, Some(schedulers), is_confirmed).await?;
+    change(master, policy_change, false).await
 }
 
 /// Makes a change, and returns the new grants. With `force` subscribed frameworks may lose their rights.

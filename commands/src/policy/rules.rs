@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 use clap::{Arg, ArgMatches};
 use command_line::flags::repeatable;
 use command_line::invocation::{CommandError, usage};
-use command_line::print::{self, visible};
-use security::access::{Path, Rule, WorkloadPolicy};
+use security::access::{Rule, WorkloadPolicy};
 
 use super::{cell, items};
 
@@ -58,17 +57,6 @@ impl RuleChanges {
     pub fn apply(&self, policy: &mut WorkloadPolicy) {
         // Set union, then set difference.
         policy.allow = &(&policy.allow | &self.allow) - &self.deny;
-    }
-}
-
-/// Warns if a policy lets its workloads take over the agents.
-pub fn warn_about_takeover(path: &Path, policy: &WorkloadPolicy) {
-    if let Some((first, second)) = policy.takeover_rules() {
-        print::note(visible(&format!(
-            "warning: with {first} and {second}, any editor of {path} is root on the agents; undo that with `tepui policy \
-             set {path} --deny={}`, and run such workloads at a path that only admins edit",
-            Rule::HostUsers
-        )));
     }
 }
 

@@ -3,7 +3,7 @@
 use anyhow::bail;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use client::Master;
-use command_line::connection::{self, with_master};
+use command_line::connection::with_master;
 use command_line::flags::{FlagSet, Flags, repeatable};
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, visible};
@@ -11,12 +11,12 @@ use model::overview::Networks;
 use security::access::{AccessChange, PathPolicy};
 use serde_json::json;
 
+use super::definitions::Schedulers;
 use super::rules::{self, RuleChanges};
-use super::workloads::{Workloads, confirm_violations};
-use super::{cell, change, fetch_grants, items, path_argument};
+use super::{ChangeFlags, cell, change_policy, fetch_grants, items, path_argument};
 use crate::access::path_of;
 
-pub(super) const FLAGS: FlagSet = FlagSet::of::<connection::MasterClientFlags>();
+pub(super) const FLAGS: FlagSet = FlagSet::of::<ChangeFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     let role = "Mesos role in which workloads must run, so that its quota applies. Empty for any role";
@@ -42,24 +42,20 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let path = path_of(matches)?;
     let changes = RuleChanges::parse(matches)?;
     let as_json = flags.json()?;
+    let is_confirmed = flags.typed::<ChangeFlags>().yes.get()?;
+    let schedulers = Schedulers::from_flags(flags)?;
 
     if matches.get_flag("unrestricted") {
         let exemption = AccessChange::Unrestricted { path: path.clone() };
-        with_master(flags, async |master| change(&master, &exemption, false).await)?;
+        with_master(flags, async |master| {
+            Box::pin(change_policy(&master, &schedulers, &path, &exemption, is_confirmed)).await
+        })?;
         let text = visible(&format!("{path}: unrestricted; whoever may edit it is root on the agents"));
         return finish(print::result(as_json, &json!({"unrestricted": path}), &text));
     }
 
     let policy = with_master(flags, async |master| {
         let old_grants = fetch_grants(&master).await?;
-        let revives_workloads = old_grants.was_team_deleted(&path)
-            && old_grants.restrictions_at(&path).is_none_or(|restrictions| restrictions.path.is_root());
-        if revives_workloads {
-            print::note(visible(&format!(
-                "warning: with a policy, any apps and jobs that a deleted team has left at {path} can run again"
-            )));
-        }
-
         let mut policy = old_grants
             .restrictions_at(&path)
             .map(|restrictions| restrictions.policy.clone())
@@ -74,18 +70,10 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
 
         let set = AccessChange::Policy { path: path.clone(), policy: Some(policy.clone()) };
-        let mut draft = old_grants.clone();
-        // The master reports an invalid change.
-        if draft.apply(&set).is_ok()
-            && Workloads::fetch(&master).await?.warn_about_violations(&old_grants, &draft, &path)
-        {
-            confirm_violations()?;
-        }
-        change(&master, &set, false).await?;
+        Box::pin(change_policy(&master, &schedulers, &path, &set, is_confirmed)).await?;
         Ok(policy)
     })?;
 
-    rules::warn_about_takeover(&path, &policy);
     let text = format!(
         "{path}: {}; networks {}; role {}",
         rules::summary(&policy),

@@ -11,11 +11,13 @@ use model::networks::Subnet;
 use security::access::{AccessRecord, Grant, Path, Role, Subject, TeamChange};
 use serde_json::json;
 
-use super::definitions::{Schedulers, migration_warnings, refuse_leftovers};
 use super::settings::{self, Settings};
 use super::{fetch_team, image_quota, name_argument};
-use crate::policy::workloads::{Workloads, confirm_violations};
+use crate::policy::definitions::{Schedulers, refuse_leftovers};
+use crate::policy::review::PolicyChange;
+use crate::policy::workloads::Workloads;
 use crate::policy::{fetch_grants, rules};
+use crate::volume::confirm;
 
 model::flags! {
     pub struct CreateFlags {
@@ -26,6 +28,9 @@ model::flags! {
         force: bool,
         /// Give the team the secrets that a deleted team of the same name has left.
         adopt_secrets: bool,
+        /// Don't ask if workloads couldn't restart afterwards, or members would be root on the agents, or join
+        /// an existing team.
+        yes: bool,
         json: connection::JsonFlag,
         connection: connection::ConnectionFlags,
     }
@@ -47,7 +52,7 @@ pub(super) fn describe(command: Command) -> Command {
              Marathon, Chronos, name servers and gateways that are connected get the roles they need. The \
              command is safe to run again.\n\n\
              Workloads that are already at the team's path keep running, but can't restart until you deploy them \
-             again, for example with `tepui apply`. At a terminal, the command asks first.\n\n\
+             again, for example with `tepui apply`. The command asks first, or needs --yes.\n\n\
              {}\n\n\
              Example: tepui team create shop --members=anna,ben --quota=cpus:4,mem:8GiB",
             rules::HELP
@@ -68,6 +73,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let images = image_quota::parse(matches, &settings.team.name)?;
     let as_json = flags.json()?;
     let force = create_flags.force.get()?;
+    let is_confirmed = create_flags.yes.get()?;
     let schedulers = Schedulers::from_flags(flags)?;
 
     let team = with_master(flags, async |master| {
@@ -87,23 +93,21 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
 
         if let Some(draft) = settings.preview(&old_grants, TeamChange::Create) {
-            let mut stops_restarts = workloads.warn_about_violations(&old_grants, &draft, &path);
-            let had_role = old_grants.policies.get(&path).is_some_and(|policy| policy.role.is_some());
-            if !is_namesake && !had_role {
-                stops_restarts |= warn_of_older_definitions(&schedulers, &workloads, &draft, name).await;
+            let users = old_grants.team_users(name);
+            if exists && !users.is_empty() && users != draft.team_users(name) {
+                let consequence = format!(
+                    "The team {name} exists, and the new members could use its data; `tepui team update` adds members."
+                );
+                confirm(&consequence, is_confirmed)?;
             }
-            if stops_restarts {
-                confirm_violations()?;
-            }
+
+            // What a namesake inherits has the team's role and network.
+            let schedulers = (!is_namesake).then_some(&schedulers);
+            let change = PolicyChange { old: &old_grants, new: &draft, path: &path };
+            Box::pin(change.review(&workloads, schedulers, is_confirmed)).await?;
         }
 
         let grants = settings.submit(&master, TeamChange::Create).await?;
-        if exists && old_grants.team_users(name) != grants.team_users(name) {
-            print::note(format_args!(
-                "warning: the team {name} already existed; the new members can use its data"
-            ));
-        }
-
         if old_grants.is_open() {
             report_closing(&old_grants, &grants);
         }
@@ -115,31 +119,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         fetch_team(&master, name).await
     })?;
 
-    crate::policy::rules::warn_about_takeover(&team.path, &team.policy);
     finish(print::result(as_json, &json!(team), &super::summary(&team)))
-}
-
-/// Warns of the apps and jobs that were at the team's path before it had a role. Returns whether there may be any.
-async fn warn_of_older_definitions(
-    schedulers: &Schedulers<'_>,
-    workloads: &Workloads,
-    grants: &AccessRecord,
-    team: &str,
-) -> bool {
-    let path = Path::of(team);
-    let warnings = match schedulers.definitions(workloads, &path).await {
-        Ok(mut older) => {
-            // These have got their own advice.
-            let advised = workloads.beyond_defaults(grants, &path);
-            older.retain(|definition| !advised.values().any(|paths| paths.contains(&definition.path)));
-            migration_warnings(team, &older)
-        }
-        Err(why) => vec![format!("warning: failed to look for older apps and jobs at {path}: {why:#}")],
-    };
-    for warning in &warnings {
-        print::note(visible(warning));
-    }
-    !warnings.is_empty()
 }
 
 fn warn_of_unrestricted_grants(grants: &AccessRecord, team: &str) {

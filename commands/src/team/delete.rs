@@ -15,8 +15,8 @@ use serde_json::json;
 use stack::progress::warn_if_unknown;
 use tokio::time::{Instant, sleep};
 
-use super::definitions::Schedulers;
 use super::{name_argument, name_of, submit, unknown_team};
+use crate::policy::definitions::{Schedulers, refuse_other_roles};
 use crate::policy::fetch_grants;
 use crate::policy::workloads::{Workloads, named};
 
@@ -29,7 +29,7 @@ model::flags! {
         master: connection::MasterFlag,
         marathon: MarathonFlag,
         chronos: ChronosFlag,
-        /// Don't ask Marathon and Chronos for the team's apps and jobs, ignore agents that don't respond, and
+        /// Leave the apps and jobs that are in the team's role, ignore schedulers and agents that don't respond, and
         /// disconnect the team's frameworks.
         force: bool,
         json: connection::JsonFlag,
@@ -55,14 +55,18 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let path = Path::of(name);
 
     with_master(flags, async |master| {
-        if !fetch_grants(&master).await?.team_records.contains_key(name) {
+        let grants = fetch_grants(&master).await?;
+        if !grants.team_records.contains_key(name) {
             bail!(unknown_team(name));
         }
 
         let workloads = Workloads::fetch(&master).await?;
-        if !force {
-            // The master doesn't know the apps and jobs without tasks, which a later team would inherit.
-            let definitions = schedulers.definitions(&workloads, &path).await;
+        // The master doesn't know the apps and jobs without tasks, which a later team would inherit.
+        let definitions = schedulers.definitions(&workloads, &path).await;
+        if force {
+            let definitions = warn_if_unknown("the team's apps and jobs", definitions);
+            refuse_other_roles(&grants, &path, &definitions.unwrap_or_default())?;
+        } else {
             let definitions =
                 definitions.context("failed to list the team's apps and jobs; --force skips that")?;
             let remaining: Vec<String> = definitions.iter().map(ToString::to_string).collect();
@@ -85,15 +89,15 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             sleep(POLL_INTERVAL).await;
         }
 
-        report_remains(&master, &workloads, &path).await;
+        report_secrets(&master, &path).await;
         Ok(())
     })?;
 
     finish(print::result(as_json, &json!({"deleted": name}), &format!("{path}: deleted")))
 }
 
-/// Names what a deleted team leaves behind.
-async fn report_remains(master: &Master, workloads: &Workloads, path: &Path) {
+/// Names the secrets that a deleted team leaves behind.
+async fn report_secrets(master: &Master, path: &Path) {
     let list = master.get::<SecretList>("/secrets").await.if_available();
     let SecretList { secrets } = warn_if_unknown("the secrets that stay", list).flatten().unwrap_or_default();
     let team_secrets: Vec<String> = secrets
@@ -105,11 +109,6 @@ async fn report_remains(master: &Master, workloads: &Workloads, path: &Path) {
         print::note(format_args!(
             "these secrets stay, but no task can use them: {}. Remove them with `tepui secret delete`",
             named(&team_secrets)
-        ));
-    }
-    if workloads.has_finished_tasks(path) {
-        print::note(format_args!(
-            "the history and logs of finished tasks stay until garbage collection; a later team at {path} sees only the history"
         ));
     }
 }

@@ -3,7 +3,6 @@
 //! Each change is one call of the master, which stores all of it or nothing.
 
 mod create;
-mod definitions;
 mod delete;
 mod image_quota;
 mod list;

@@ -70,7 +70,7 @@ impl Settings {
         kind: fn(TeamSettings) -> TeamChange,
     ) -> Option<AccessRecord> {
         let mut draft = grants.clone();
-        draft.apply_team(&kind(self.team.clone())).ok()?;
+        draft.apply_team(&kind(self.team.clone()), model::Timestamp::ZERO).ok()?;
         Some(draft)
     }
 

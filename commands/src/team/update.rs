@@ -16,15 +16,21 @@ use wire::query::encode;
 use super::settings::{self, Settings};
 use super::{fetch_team, image_quota, name_argument};
 use crate::access::sso_groups;
-use crate::policy::workloads::{Workloads, confirm_violations};
+use crate::policy::definitions::Schedulers;
+use crate::policy::review::PolicyChange;
+use crate::policy::workloads::Workloads;
 use crate::policy::{fetch_grants, rules};
 use crate::token::api::TokenApi;
 
 model::flags! {
     pub struct UpdateFlags {
         master: connection::MasterFlag,
+        marathon: connection::MarathonFlag,
+        chronos: connection::ChronosFlag,
         /// Also set a quota below the team's use, accept names that look mistyped, and remove members whose frameworks are subscribed.
         force: bool,
+        /// Don't ask if workloads couldn't restart afterwards, or members would be root on the agents.
+        yes: bool,
         json: connection::JsonFlag,
         connection: connection::ConnectionFlags,
     }
@@ -69,6 +75,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 
     let as_json = flags.json()?;
     let force = update_flags.force.get()?;
+    let is_confirmed = update_flags.yes.get()?;
+    let schedulers = Schedulers::from_flags(flags)?;
     let path = Path::of(name);
     let api = TokenApi::of_masters(Connection::new(flags).masters()?);
 
@@ -87,9 +95,10 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         if settings.team.changes_rules()
             && old_grants.team_records.contains_key(name)
             && let Some(draft) = settings.preview(&old_grants, TeamChange::Update)
-            && Workloads::fetch(&master).await?.warn_about_violations(&old_grants, &draft, &path)
         {
-            confirm_violations()?;
+            let workloads = Workloads::fetch(&master).await?;
+            let change = PolicyChange { old: &old_grants, new: &draft, path: &path };
+            Box::pin(change.review(&workloads, Some(&schedulers), is_confirmed)).await?;
         }
 
         let tokens = Box::pin(api.issued_or_warn()).await;
@@ -122,12 +131,6 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
         fetch_team(&master, name).await.map(Some)
     })?;
-
-    if let Some(team) = &team
-        && matches.contains_id("allow")
-    {
-        crate::policy::rules::warn_about_takeover(&team.path, &team.policy);
-    }
 
     let text = team.as_ref().map_or_else(|| format!("{path}: you have left the team"), super::summary);
     finish(print::result(as_json, &json!(team), &text))

@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 
 use super::api::{JOIN_TOKENS, TokenApi, TokenApiFlags, note_if_shortened};
 use super::holder::{review, review_invitee};
+use crate::volume::confirm;
 
 model::flags! {
     pub struct CreateFlags {
@@ -40,6 +41,8 @@ model::flags! {
         server: Option<String>,
         /// For a user: print the invitation as a link that signs in to the console. `tepui login --join` accepts it too.
         link: bool,
+        /// Don't ask if an invitation also gives the other roles of its name, or a CI token lowers its name's role.
+        yes: bool,
         api: TokenApiFlags,
     }
 }
@@ -80,6 +83,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         kind.parse().map_err(|_| usage("invalid kind of token: expected agent, server, user or ci"))?;
     let mut request = new_token(&create_flags, kind)?;
     let as_json = flags.json()?;
+    let is_confirmed = create_flags.yes.get()?;
     let api = ClusterApi::connect(flags)?;
 
     block_on(async {
@@ -88,15 +92,17 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 &TokenApi::of_masters(api.masters()),
                 user,
                 create_flags.path.is_given(),
+                is_confirmed,
             ))
-            .await;
+            .await
+            .map_err(failed)?;
             if user.role.is_none() && !has_roles {
                 create_flags.path.refuse("needs --role, too, unless the user has a role already")?;
             }
 
             let tokens: Vec<Token> = decoration(Box::pin(api.get(JOIN_TOKENS)).await).unwrap_or_default();
             if let Some(warning) = second_invitation_warning(&tokens, user) {
-                print::note(print::visible(&format!("warning: {warning}; see `tepui token list`")));
+                confirm(&format!("{warning}; see `tepui token list`"), is_confirmed).map_err(failed)?;
             }
         }
 
@@ -184,12 +190,14 @@ fn create_for_ci(
     };
     let lifetime = create_flags.valid.get()?;
     let as_json = flags.json()?;
+    let is_confirmed = create_flags.yes.get()?;
 
     let api = TokenApi::connect(flags)?;
     run_async(async {
-        let record = Box::pin(review(&api, &mut user, create_flags.path.is_given())).await;
+        let record =
+            Box::pin(review(&api, &mut user, create_flags.path.is_given(), api.cluster.is_some())).await;
         if let Some(warning) = record.and_then(|record| demotion_warning(&record, &user)) {
-            print::note(print::visible(&format!("warning: {warning}")));
+            confirm(&warning, is_confirmed)?;
         }
 
         let mut created: Value = api.send(&ci_token_request(&user.name, role, &user.path, lifetime)).await?;

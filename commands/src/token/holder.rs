@@ -5,15 +5,20 @@ use client::Optional as _;
 use client::new_tokens::{holder_warning, namesake_warning};
 use command_line::print::{self, visible};
 use sdk::http::HttpRequest;
-use security::access::{AccessRecord, Role};
+use security::access::{AccessRecord, Path, Role};
 use stack::progress::warn_if_unknown;
 
 use super::api::TokenApi;
-use crate::access::root_warning::warn_if_root;
+use crate::volume::confirm;
 
 /// Completes and checks a holder, and returns the grants. It changes nothing without a master; the
 /// server makes the decisions.
-pub(super) async fn review(api: &TokenApi, user: &mut User, has_path: bool) -> Option<AccessRecord> {
+pub(super) async fn review(
+    api: &TokenApi,
+    user: &mut User,
+    has_path: bool,
+    is_server: bool,
+) -> Option<AccessRecord> {
     let record = api.send::<AccessRecord>(&HttpRequest::get("/access")).await;
     let record = warn_if_unknown("the existing grants", record.if_available())?;
     let has_roles = record.as_ref().is_some_and(|record| record.roles_by_name().contains_key(&user.name));
@@ -29,22 +34,34 @@ pub(super) async fn review(api: &TokenApi, user: &mut User, has_path: bool) -> O
         let effect = if user.role.is_none() { ", whose roles stay as they are" } else { "" };
         print::note(visible(&format!("the token is for {user}{effect}")));
     }
-    if let Some(warning) = record.as_ref().and_then(|record| holder_warning(record, user, has_path)) {
+    if let Some(warning) =
+        record.as_ref().and_then(|record| holder_warning(record, user, has_path, is_server))
+    {
         print::note(visible(&format!("warning: {warning}")));
-    }
-    if let Some((record, grant)) = record.as_ref().zip(user.invitation(Default::default()).grant()) {
-        warn_if_root(record, &grant);
     }
     record
 }
 
 /// Like [`review`], for an invitation. Returns whether its name has roles.
-pub(super) async fn review_invitee(api: &TokenApi, user: &mut User, has_path: bool) -> bool {
-    let Some(record) = review(api, user, has_path).await else { return false };
+pub(super) async fn review_invitee(
+    api: &TokenApi,
+    user: &mut User,
+    has_path: bool,
+    is_confirmed: bool,
+) -> anyhow::Result<bool> {
+    // Only `tepui server` has invitations.
+    let Some(record) = review(api, user, has_path, true).await else { return Ok(false) };
+    let Some(roles) = record.roles_by_name().remove(&user.name) else { return Ok(false) };
+
     if !user.is_default_role
         && let Some(warning) = namesake_warning(&record, user)
     {
-        print::note(visible(&format!("warning: {warning}")));
+        let is_shown = |(role, path): &(Role, Path)| Some(*role) <= user.role && user.path.covers(path);
+        if roles.iter().all(is_shown) {
+            print::note(visible(&format!("warning: {warning}")));
+        } else {
+            confirm(&warning, is_confirmed)?;
+        }
     }
-    record.roles_by_name().contains_key(&user.name)
+    Ok(true)
 }

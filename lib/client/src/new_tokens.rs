@@ -6,7 +6,7 @@ use authority::messages::{CA_PATH, USER_VIEW_PATH};
 use authority::{CiToken, ClusterView, CreatedToken, JoinToken, NewToken, TokenKind};
 pub use authority::{ServerAddress, User};
 use http_client::HttpRequest;
-use security::access::{AccessRecord, Path, Role};
+use security::access::{AccessRecord, Grant, Path, Role, TeamChange};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -48,8 +48,9 @@ pub fn administered_paths(roles: &[(Role, Path)]) -> Vec<Path> {
     paths
 }
 
-/// A likely mistake: an unknown name that gets no role, a cluster-wide role without `--path`, or a path in no team.
-pub fn holder_warning(record: &AccessRecord, user: &User, has_path: bool) -> Option<String> {
+/// A likely mistake: an unknown name that gets no role, a cluster-wide role without `--path`, or a role that makes its
+/// holder root. `is_server` tells a cluster of `tepui server`.
+pub fn holder_warning(record: &AccessRecord, user: &User, has_path: bool, is_server: bool) -> Option<String> {
     let User { name, path, .. } = user;
     let Some(grant) = user.invitation(Default::default()).grant() else {
         let known_users = record.roles_by_name();
@@ -63,9 +64,33 @@ pub fn holder_warning(record: &AccessRecord, user: &User, has_path: bool) -> Opt
             grant.role
         ));
     }
-    record
-        .needs_policy(&grant)
-        .then(|| format!("{path} belongs to no team, and will be restricted; see `tepui team list`"))
+    if record.needs_policy(&grant, is_server) {
+        // Among teams, another path is often a mistyped one.
+        let has_teams = !record.team_records.is_empty();
+        return has_teams
+            .then(|| format!("{path} belongs to no team, and will be restricted; see `tepui team list`"));
+    }
+    root_warning(record, &grant)
+}
+
+/// Says that a grant makes its holder root on the agents, if the path has no workload policy in this record.
+pub fn root_warning(record: &AccessRecord, grant: &Grant) -> Option<String> {
+    let Grant { who, role, path } = grant;
+    let is_cluster_admin = *role == Role::Admin && path.is_root();
+    if *role < Role::Edit || record.restrictions_at(path).is_some() || is_cluster_admin {
+        return None;
+    }
+
+    let top = path.top_level();
+    let team = &top.as_str()[1..];
+    let remedy = if TeamChange::check_name(team).is_ok() {
+        format!("to confine its workloads, run `tepui team create {team}`")
+    } else {
+        "the path of a team from `tepui team create` is confined".to_owned()
+    };
+    Some(format!(
+        "{path} has no workload policy, so the role {role} makes {who} root on the agents; {remedy}"
+    ))
 }
 
 /// Says that an invitation is for an existing user with other roles than it shows. Its recipient would get these too.
@@ -180,4 +205,33 @@ async fn fetch_identity(cluster: &Server) -> Result<(ClusterView, String), Reque
 
 fn lacks(noun: &str) -> RequestError {
     RequestError::InvalidResponse(format!("it has no {noun}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use security::access::WorkloadPolicy;
+
+    use super::*;
+
+    #[test]
+    fn only_edits_that_stay_without_a_policy_are_root() {
+        let mut record = AccessRecord::default();
+        record.policies.insert(Path::of("/shop"), WorkloadPolicy::default());
+        let warning = |role, path: &str, is_server| {
+            let user = User {
+                name: "kim".to_owned(),
+                role: Some(role),
+                is_default_role: false,
+                path: Path::of(path),
+            };
+            holder_warning(&record, &user, true, is_server)
+        };
+
+        assert!(warning(Role::Edit, "/blog/web", false).unwrap().ends_with("`tepui team create blog`"));
+        assert!(warning(Role::Admin, "/blog", false).is_some() && warning(Role::Edit, "/", true).is_some());
+        assert_eq!(warning(Role::Edit, "/blog", true), None);
+        for (role, path) in [(Role::View, "/blog"), (Role::Edit, "/shop/web"), (Role::Admin, "/")] {
+            assert_eq!(warning(role, path, false), None, "{role} {path}");
+        }
+    }
 }

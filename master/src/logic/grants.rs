@@ -184,7 +184,7 @@ fn changed(
 
     let mut draft = AccessRecord::clone(&before.grants);
     let networks = match &request.change.grant() {
-        Some(grant) if draft.needs_policy(grant) => {
+        Some(grant) if draft.needs_policy(grant, super::teams::restrict::is_server(state)) => {
             if !request.force {
                 super::teams::restrict::refuse_deleted_team(&draft, &grant.path)?;
             }
@@ -194,6 +194,10 @@ fn changed(
     };
 
     draft.apply(&request.change).map_err(CallError::Invalid)?;
+    if let AccessChange::Policy { path, policy: None } = &request.change {
+        super::teams::restrict::refuse_lifting(state, &before.grants, &draft, path)?;
+    }
+
     draft.update_team_records(state.now.wall);
     let now = super::tokens::unix_secs(state);
     let after = before.grants.commit_at(draft, author, &request.logins, now).map_err(CallError::Invalid)?;

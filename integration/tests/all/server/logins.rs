@@ -40,8 +40,11 @@ fn a_team_admin_manages_logins_without_changing_roles() {
     }
 
     let early = user.run("tepui token create user --name=vera --context=anna");
-    let second = user.try_run("tepui token create user --name=vera --role=view --context=anna").expect(0);
-    assert_has(&second.stderr, "vera has an open invitation with another role");
+    let again = "tepui token create user --name=vera --role=view --context=anna";
+    assert_has(&user.try_run(again).expect(1).stderr, "vera has an open invitation with another role");
+    let second = user.try_run(&format!("{again} --yes")).expect(0);
+    let namesake = user.try_run("tepui token create user --name=dora --role=view --path=/blog").expect(1);
+    assert_has(&namesake.stderr, "the invitation signs in as that user");
     user.run(&format!(
         "tepui login --join={} --context=vera && tepui context use default",
         second.stdout.trim()
@@ -78,6 +81,11 @@ fn a_team_admin_manages_logins_without_changing_roles() {
     }
 
     user.run("tepui token create ci --name=deploy --role=edit --path=/shop --valid=3days");
+    for command in
+        ["token create ci --name=deploy --role=view --path=/shop", "access token deploy view /shop"]
+    {
+        assert_has(&user.try_run(&format!("tepui {command}")).expect(1).stderr, "its other tokens lose");
+    }
     let brief = user.run("tepui token create ci --name=brief --role=edit --path=/shop --valid=1secs");
     user.run("tepui team create bank --members=ben");
     log_in(&site, "default", "--name=ben", "ben");

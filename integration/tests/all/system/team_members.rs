@@ -30,14 +30,6 @@ fn teams_manage_their_own_members_jobs_and_secrets() {
     assert!(user.try_run("tepui run --context=carl -- true").expect(1).stderr.contains("rule no-image"));
     user.run(&format!("tepui run --context=carl {image} true"));
 
-    // An admin's commands say what they give away.
-    for (command, warning) in [
-        ("echo key | tepui secret set license", "every stack and team can read /license"),
-        ("tepui policy set /bank/tools --allow=no-image,host-users", "root on the agents"),
-    ] {
-        assert!(user.try_run(command).expect(0).stderr.contains(warning), "{command}");
-    }
-
     for name in ["ben", "anna"] {
         user.run(&format!("echo of-{name} | tepui secret set pw --context={name}"));
         let job = format!("tepui job create --context={name} --image={image} --secret_env=PW=pw");
@@ -46,6 +38,24 @@ fn teams_manage_their_own_members_jobs_and_secrets() {
         user.run(&format!("tepui job run backup --context={name}"));
     }
     site.wait_for("tepui job history report --context=anna", |output| output.stdout.contains("succe"));
+
+    // An admin's commands take nothing from a team, and give nothing away, by mistake.
+    let job = format!("tepui job create --name=backup --schedule=@weekly --image={image} --command=true");
+    for (command, refusal) in [
+        ("echo key | tepui secret set license", "give the whole path"),
+        ("echo key | tepui secret set /pw", "would get /pw instead of /bank/pw"),
+        ("tepui policy set /bank/tools --allow=no-image,host-users", "root on the agents"),
+        ("tepui policy set /bank --role=other", "job /bank/backup"),
+        ("tepui policy delete /bank", "--unrestricted"),
+        ("tepui team create bank --members=eve", "the new members could use its data"),
+        (job.as_str(), "exists in the group /bank"),
+        (format!("{job} --dry_run").as_str(), "exists in the group /bank"),
+    ] {
+        let output = user.try_run(command);
+        assert!(output.code != 0 && output.stderr.contains(refusal), "{command}: {}", output.stderr);
+    }
+    user.run("echo old | tepui secret set /license && echo new | tepui secret set /license");
+
     user.run("tepui job delete report --context=anna && tepui job show report --context=ben");
 
     let docker = |key, value| json!({"image": image, "parameters": [{"key": key, "value": value}]});

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::Timestamp;
 use serde::{Deserialize, Serialize};
 use wire::InvalidInput;
 
@@ -82,8 +83,8 @@ impl TeamSettings {
 }
 
 impl AccessRecord {
-    /// Makes a team's change to a draft. [`AccessRecord::update_team_records`] then adds or removes its record.
-    pub fn apply_team(&mut self, change: &TeamChange) -> Result<(), InvalidInput> {
+    /// Makes a team's change to a draft. [`AccessRecord::update_team_records`] then adds the record of a new one.
+    pub fn apply_team(&mut self, change: &TeamChange, now: Timestamp) -> Result<(), InvalidInput> {
         let settings = match change {
             TeamChange::Create(settings) => {
                 TeamChange::check_name(&settings.name)?;
@@ -92,7 +93,7 @@ impl AccessRecord {
             }
             TeamChange::Update(settings) => settings,
             TeamChange::Delete { name } => {
-                self.clear_team(name);
+                self.delete_team(name, now);
                 return Ok(());
             }
         };

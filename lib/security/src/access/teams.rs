@@ -84,19 +84,11 @@ impl AccessRecord {
         self.record_new_teams(0);
     }
 
-    /// Updates the records after a change. A team begins when it has a grant and a policy at the path of its name, and
-    /// lasts until it has neither. So the separate calls of older clients have the same result as a single one.
+    /// Adds the records of new teams after a change. A team begins when it has a grant and a policy at the path of its
+    /// name, and lasts until it is deleted.
     pub fn update_team_records(&mut self, now: Timestamp) {
         // The version keeps ids apart while the clock stands still.
         self.record_new_teams(now.micros().unsigned_abs().saturating_add(self.version));
-        let granted: BTreeSet<&str> = self.rows.iter().filter_map(own_team).collect();
-        let is_gone =
-            |name: &&String| !granted.contains(name.as_str()) && !self.policies.contains_key(&Path::of(name));
-        let gone: Vec<String> = self.team_records.keys().filter(is_gone).cloned().collect();
-        for name in gone {
-            self.team_records.remove(&name);
-            self.deleted_teams.insert(name, now.micros());
-        }
     }
 
     /// Adds a record with the id `NAME.SERIAL` for each team that lacks one, but has a grant and a policy at its own path.
@@ -108,14 +100,17 @@ impl AccessRecord {
         }
     }
 
-    /// Removes a team's members and grants, and all grants and policies at its path and below.
-    pub(super) fn clear_team(&mut self, name: &str) {
+    /// Removes a team's record, members and grants, and all grants and policies at its path and below.
+    pub(super) fn delete_team(&mut self, name: &str, now: Timestamp) {
         let path = Path::of(name);
         let holder = Who::Team(name.to_owned());
         self.grants.rows.retain(|row| row.who != holder && !path.covers(&row.path));
         self.grants.teams.remove(name);
         self.policies.retain(|at, _| !path.covers(at));
         self.unrestricted.retain(|at| !path.covers(at));
+        if self.team_records.remove(name).is_some() {
+            self.deleted_teams.insert(name.to_owned(), now.micros());
+        }
     }
 
     /// Adds and removes members. Those who leave a team also lose their own grants at its path and below.

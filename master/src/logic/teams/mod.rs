@@ -104,7 +104,7 @@ fn plan(state: &State, author: &Subject, request: &TeamRequest) -> Result<Plan, 
     }
 
     let mut draft = AccessRecord::clone(&old_policy.grants);
-    draft.apply_team(&request.change).map_err(|why| CallError::Invalid(why.to_string()))?;
+    draft.apply_team(&request.change, state.now.wall).map_err(|why| CallError::Invalid(why.to_string()))?;
     let networks = match &request.change {
         TeamChange::Create(settings) => {
             grants::check_role(state, name)?;

@@ -1,4 +1,4 @@
-//! Restricted by default: in a cluster with teams, a grant at a path without a workload policy creates one.
+//! Restricted by default: a grant to edit a path without a workload policy creates one.
 
 use model::problems::{Problem, ProblemKind, Subject};
 use security::access::{AccessRecord, Grant, Path, Role, TeamChange, WorkloadPolicy};
@@ -7,6 +7,11 @@ use super::{named, network, tasks_at};
 use crate::logic::call_error::CallError;
 use crate::logic::networks::{MAX_NETWORKS, NetworkChange};
 use crate::logic::state::State;
+
+/// Whether this is the master of `tepui server`, which restricts grants even without teams.
+pub(in crate::logic) fn is_server(state: &State) -> bool {
+    state.settings.cluster_id.is_some()
+}
 
 /// Adds the policy for a new grant to a draft, and returns the change that creates the policy's network.
 ///
@@ -23,7 +28,11 @@ pub(in crate::logic) fn restrict(
         overlaps && row.role >= Role::Edit && draft.restrictions_at(&row.path).is_none()
     };
     let grants = draft.rows.iter().filter(is_affected).map(|row| format!("the grant '{row}'"));
-    let affected: Vec<String> = grants.chain(tasks_at(state, path)).collect();
+    // A stack's scheduled and stopped services have no tasks.
+    let deployed = state.stacks.values().filter(|stack| stack.last_result.is_some());
+    let stacks = deployed.filter(|stack| path.covers(&Path::of(&stack.name)));
+    let stacks = stacks.map(|stack| format!("the stack {}", stack.name));
+    let affected: Vec<String> = grants.chain(stacks).chain(tasks_at(state, path)).collect();
     if !affected.is_empty() {
         return Err(CallError::Conflict(format!(
             "{path} has no workload policy, so {} would be root on the agents, and a new policy would also restrict {}. \
@@ -44,6 +53,27 @@ pub(in crate::logic) fn restrict(
         .insert(path.clone(), WorkloadPolicy { networks: vec![name], role, ..WorkloadPolicy::default() });
     draft.unrestricted.retain(|exempt| !path.covers(exempt));
     Ok(changes)
+}
+
+/// Refuses to delete the policy at `path` if that leaves an editor without any.
+pub(in crate::logic) fn refuse_lifting(
+    state: &State,
+    before: &AccessRecord,
+    after: &AccessRecord,
+    path: &Path,
+) -> Result<(), CallError> {
+    let mut lifted = after.unrestricted_grants(is_server(state));
+    lifted.retain(|grant| before.restrictions_at(&grant.path).is_some());
+    if lifted.is_empty() {
+        return Ok(());
+    }
+
+    let holders: Vec<String> = lifted.iter().map(|grant| grant.who.to_string()).collect();
+    Err(CallError::Conflict(format!(
+        "Without the workload policy of {path}, {} would be root on the agents. Revoke those grants first, or accept \
+         that with `tepui policy set {path} --unrestricted`",
+        named(&holders)
+    )))
 }
 
 /// Refuses an implicit policy at the path of a deleted team, which would start the apps and jobs that it has left.
@@ -78,7 +108,7 @@ pub(in crate::logic) fn problems(state: &State) -> Vec<Problem> {
         let subject = Subject::new("grant", "everyone admin /");
         Problem::warning(ProblemKind::UnrestrictedGrant, subject, cause, "run `tepui access revoke everyone`")
     });
-    grants.unrestricted_grants().into_iter().map(problem).chain(open).collect()
+    grants.unrestricted_grants(is_server(state)).into_iter().map(problem).chain(open).collect()
 }
 
 /// The advice to restrict or exempt a path: as a team if the path is a valid team name, otherwise with a policy.

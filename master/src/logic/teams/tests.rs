@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use model::Moment;
 use model::volumes::transfers::{Member, VolumeRef};
+use security::access::TokenChange;
 use security::{Caller, SecretsKeys};
 use serde_json::{Value, json};
 
@@ -62,6 +63,17 @@ impl Cluster {
     fn new() -> Cluster {
         let mut cluster = Cluster::elect(RegistryState::default());
         cluster.operate("ops", create_shop()).unwrap();
+        cluster
+    }
+
+    /// A cluster without teams, in which `dora` has been allowed to edit `/old`.
+    fn without_teams(is_server: bool) -> Cluster {
+        let row = |who, role, path| json!({"who": who, "role": role, "path": path});
+        let record = json!({"version": 9, "grants": [row("ops", "admin", "/"), row("dora", "edit", "/old")]});
+        let grants = Arc::new(serde_json::from_value(record).unwrap());
+        let mut cluster = Cluster::elect(RegistryState { grants, ..RegistryState::default() });
+        let cluster_id = is_server.then(|| "cluster".to_owned());
+        cluster.state.settings = crate::logic::Settings { cluster_id, ..fixture::settings() }.into();
         cluster
     }
 
@@ -284,6 +296,69 @@ fn new_grants_are_restricted_and_older_ones_are_reported() {
     cluster.operate("ops", grant("carl", "/old/web")).unwrap();
     assert!(cluster.registry.grants.restrictions_at(&Path::of("/old/web")).is_none());
     assert!(restrict::problems(&cluster.state).is_empty());
+}
+
+#[test]
+fn a_server_without_teams_restricts_new_grants_and_keeps_older_ones() {
+    let mut cluster = Cluster::without_teams(true);
+    cluster.operate("ops", grant("kim", "/blog")).unwrap();
+    assert_eq!(cluster.registry.grants.policies[&Path::of("/blog")].networks, ["blog"]);
+
+    let renewal = TokenChange::Create {
+        id: "1f".to_owned(),
+        grant: serde_json::from_value(json!({"who": "dora", "role": "edit", "path": "/old"})).unwrap(),
+        until: u64::MAX,
+        maker: None,
+        key: String::new(),
+    };
+    let request = GrantsRequest { change: renewal.at(0), logins: Vec::new(), force: false, team: None };
+    cluster.operate("ops", OperatorAction::Grants(request.into())).unwrap();
+    cluster.operate("ops", grant("marathon", "/")).unwrap();
+    assert_eq!(Vec::from_iter(cluster.registry.grants.policies.keys()), [&Path::of("/blog")]);
+
+    let [problem] = restrict::problems(&cluster.state).try_into().unwrap();
+    assert!(problem.to_string().contains("dora edit /old"), "{problem}");
+}
+
+#[test]
+fn a_grant_does_not_restrict_a_deployed_stack() {
+    let mut cluster = Cluster::without_teams(true);
+    let stack = json!({"name": "blog", "last_result": {"is_success": true}});
+    cluster.state.stacks.insert("blog".to_owned(), serde_json::from_value(stack).unwrap());
+    cluster.assert_refused("ops", grant("kim", "/blog"), "would also restrict the stack blog");
+}
+
+#[test]
+fn a_separate_master_without_teams_restricts_no_grant() {
+    let mut cluster = Cluster::without_teams(false);
+    cluster.operate("ops", grant("kim", "/blog")).unwrap();
+    assert!(cluster.registry.grants.policies.is_empty() && restrict::problems(&cluster.state).is_empty());
+}
+
+#[test]
+fn deleting_a_policy_makes_nobody_root() {
+    let mut cluster = Cluster::new();
+    let policy = |path, policy| access(json!({"policy": {"path": path, "policy": policy}}));
+    cluster.assert_refused("ops", policy("/shop", Value::Null), "policy set /shop --unrestricted");
+    for path in ["/shop/web", "/unused"] {
+        cluster.operate("ops", policy(path, json!({}))).unwrap();
+        cluster.operate("ops", policy(path, Value::Null)).unwrap();
+    }
+}
+
+#[test]
+fn a_team_outlasts_its_policy_and_its_grants() {
+    let mut cluster = Cluster::new();
+    cluster.set_login("/shop/registry-login.r.example", "kept");
+    cluster.operate("ops", access(json!({"unrestricted": {"path": "/shop"}}))).unwrap();
+    for who in ["team:shop", "anna"] {
+        cluster.operate("ops", access(json!({"revoke": {"who": who, "path": "/shop"}}))).unwrap();
+    }
+    assert_eq!(cluster.logins("r.example/web", "/shop"), ["kept"]);
+    assert!(cluster.registry.grants.team_paths().contains(&Path::of("/shop")));
+
+    cluster.operate("ops", team(json!({"delete": {"name": "shop"}}))).unwrap();
+    assert!(cluster.logins("r.example/web", "/shop").is_empty());
 }
 
 #[test]

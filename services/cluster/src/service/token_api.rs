@@ -154,7 +154,7 @@ async fn create(
         if limit.map_err(|why| Reason::Conflict.because(why.to_string()))?.is_some() {
             check_room(&handle, &policy.grants, &path.top_level()).await?;
         }
-        if let Some(grant) = invitation.grant().filter(|grant| policy.grants.needs_policy(grant)) {
+        if let Some(grant) = invitation.grant().filter(|grant| policy.grants.needs_policy(grant, true)) {
             check_grant(&handle, &grant).await?;
         }
     }

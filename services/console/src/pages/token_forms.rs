@@ -146,7 +146,8 @@ impl Purpose {
         let master = request.master();
         let cluster = request.cluster();
         let record = master.get::<AccessRecord>("/access").await;
-        let warning = record.as_ref().ok().and_then(|record| holder_warning(record, &user, true));
+        let warning =
+            record.as_ref().ok().and_then(|record| holder_warning(record, &user, true, cluster.is_some()));
 
         let (noun, created) = match self {
             Purpose::Invitation => {

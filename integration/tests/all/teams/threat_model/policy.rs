@@ -195,7 +195,7 @@ fn each_rule_holds_for_every_scheduler_until_an_admin_relaxes_it() {
         }
     }
     for case in &cases {
-        cluster.cli("ops", &format!("policy set /shop --allow={}", case.needs)).expect(0);
+        cluster.cli("ops", &format!("policy set /shop --yes --allow={}", case.needs)).expect(0);
         eventually(format!("the schedulers accept {}", case.rule), || {
             submit(&cluster, case).iter().all(|(status, _)| *status < 300).then_some(())
         });
@@ -204,7 +204,7 @@ fn each_rule_holds_for_every_scheduler_until_an_admin_relaxes_it() {
             let status = launch(&cluster, "allowed", case, is_group);
             assert_eq!(status["state"], "TASK_FINISHED", "{}: {status}", case.rule);
         }
-        cluster.cli("ops", &format!("policy set /shop --deny={}", case.needs)).expect(0);
+        cluster.cli("ops", &format!("policy set /shop --yes --deny={}", case.needs)).expect(0);
     }
     cluster.cli("ops", "policy set /shop --allow=other-networks").expect(0);
     assert_refused(&cluster.run("anna", "--network=bank", "true"), "bank");

@@ -26,7 +26,7 @@ impl Cluster {
         for name in ["shop", "bank"] {
             let admins = Some(["anna".to_owned()].into());
             let settings = TeamSettings { name: name.to_owned(), admins, ..TeamSettings::default() };
-            record.apply_team(&TeamChange::Create(settings)).unwrap();
+            record.apply_team(&TeamChange::Create(settings), model::Timestamp::ZERO).unwrap();
         }
         record.update_team_records(model::Timestamp::from_micros(0));
         Cluster { record, now: DAY }

@@ -234,7 +234,7 @@ impl World {
             TeamChange::Create(TeamSettings { name, ..TeamSettings::default() })
         };
         let mut draft = AccessRecord::clone(&self.policy.grants);
-        draft.apply_team(&change).unwrap();
+        draft.apply_team(&change, Timestamp::from_micros(self.now.cast_signed() * 1_000_000)).unwrap();
         self.commit(&server(), draft)
     }
 

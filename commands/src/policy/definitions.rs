@@ -1,4 +1,4 @@
-//! The apps, pods and jobs at a team's path, including those without a running task.
+//! The apps, pods and jobs at a path, including those without a running task.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -10,18 +10,22 @@ use command_line::flags::Flags;
 use command_line::invocation::CommandError;
 use model::flags::Setting;
 use model::services::STACK_LABEL;
-use security::access::Path;
+use security::access::{AccessRecord, Path};
 use serde_json::Value;
 
-use crate::policy::workloads::{Workloads, named};
+use super::workloads::{Workloads, named};
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Definition {
+pub(crate) struct Definition {
     kind: &'static str,
     pub path: Path,
     /// The role for which its persistent volumes are reserved, if it has any.
     volume_role: Option<String>,
     is_in_stack: bool,
+    /// False for an app without instances, and for a disabled job.
+    pub is_active: bool,
+    /// The Mesos role of an app or pod. Chronos doesn't show that of a job.
+    pub role: Option<String>,
 }
 
 impl Definition {
@@ -35,6 +39,8 @@ impl Definition {
             path: Path::of(&app.id),
             volume_role,
             is_in_stack: app.labels.contains_key(STACK_LABEL),
+            is_active: app.instances > 0,
+            role: Some(app.role.clone()),
         }
     }
 
@@ -46,6 +52,8 @@ impl Definition {
             path,
             volume_role: None,
             is_in_stack: json["labels"][STACK_LABEL].is_string(),
+            is_active: !job.disabled,
+            role: None,
         }
     }
 }
@@ -56,20 +64,20 @@ impl fmt::Display for Definition {
     }
 }
 
-pub(super) struct Schedulers<'a> {
+pub(crate) struct Schedulers<'a> {
     flags: &'a Flags,
     marathon: Marathon,
     chronos: Chronos,
 }
 
 impl Schedulers<'_> {
-    pub(super) fn from_flags(flags: &Flags) -> Result<Schedulers<'_>, CommandError> {
+    pub(crate) fn from_flags(flags: &Flags) -> Result<Schedulers<'_>, CommandError> {
         let connection = Connection::new(flags);
         Ok(Schedulers { flags, marathon: connection.marathon()?, chronos: connection.chronos()? })
     }
 
     /// Asks the schedulers that the cluster has for their definitions at a path.
-    pub(super) async fn definitions(
+    pub(crate) async fn definitions(
         &self,
         workloads: &Workloads,
         path: &Path,
@@ -86,7 +94,10 @@ impl Schedulers<'_> {
         if exists(&marathon) {
             let AppList { apps } = self.marathon.get("/v2/apps").await.context("check --marathon")?;
             let pods: Vec<App> = self.marathon.get("/v2/pods").await.context("check --marathon")?;
-            definitions.extend(apps.iter().chain(&pods).map(Definition::of_app));
+            definitions.extend(apps.iter().map(Definition::of_app));
+            // Pods have their number of instances in another field.
+            definitions
+                .extend(pods.iter().map(|pod| Definition { is_active: true, ..Definition::of_app(pod) }));
         }
         if exists(&chronos) {
             let jobs: Vec<Value> = self.chronos.get("/jobs").await.context("check --chronos")?;
@@ -101,7 +112,7 @@ impl Schedulers<'_> {
 }
 
 /// Fails if a deleted team has left apps or jobs: they would run in a new team of that name, with its secrets.
-pub(super) fn refuse_leftovers(leftovers: &[Definition]) -> anyhow::Result<()> {
+pub(crate) fn refuse_leftovers(leftovers: &[Definition]) -> anyhow::Result<()> {
     let names: Vec<String> = leftovers.iter().map(ToString::to_string).collect();
     anyhow::ensure!(
         names.is_empty(),
@@ -111,8 +122,29 @@ pub(super) fn refuse_leftovers(leftovers: &[Definition]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Advice for definitions that are older than their team, and so lack its role and network.
-pub(super) fn migration_warnings(team: &str, older: &[Definition]) -> Vec<String> {
+/// Fails for the apps and jobs outside a team's role. Once the team is deleted, the master refuses only launches in that
+/// role, so these would start without a policy.
+pub(crate) fn refuse_other_roles(
+    grants: &AccessRecord,
+    team: &Path,
+    definitions: &[Definition],
+) -> anyhow::Result<()> {
+    let escapes = |definition: &&Definition| {
+        let Some(restrictions) = grants.restrictions_at(&definition.path) else { return false };
+        let role = definition.role.as_ref().or(restrictions.policy.role.as_ref());
+        role.is_none_or(|role| !team.covers(&Path::of(role)))
+    };
+    let names: Vec<String> = definitions.iter().filter(escapes).map(ToString::to_string).collect();
+    anyhow::ensure!(
+        names.is_empty(),
+        "{} would start without a workload policy, being outside the team's role; remove that first",
+        named(&names)
+    );
+    Ok(())
+}
+
+/// Advice for definitions that are older than their policy, and so lack its role and network.
+pub(crate) fn migration_warnings(policy_role: Option<&str>, older: &[Definition]) -> Vec<String> {
     let names: Vec<String> = older.iter().map(ToString::to_string).collect();
     let mut commands = BTreeSet::new();
     for definition in older {
@@ -125,15 +157,16 @@ pub(super) fn migration_warnings(team: &str, older: &[Definition]) -> Vec<String
 
     let general_warning = (!older.is_empty()).then(|| {
         format!(
-            "warning: these are older than the team, and start no new tasks until they have its role and network: {}. \
+            "these are older than the policy, and start no new tasks until they obey it and have its role and network: {}. \
              Deploy them again with {}",
             named(&names), Vec::from_iter(commands).join(" or ")
         )
     });
     let resident = older.iter().filter_map(|Definition { path, volume_role, .. }| {
-        let role = volume_role.as_ref().filter(|role| *role != team)?;
+        let role =
+            volume_role.as_ref().filter(|role| policy_role.is_some_and(|required| *role != required))?;
         Some(format!(
-            "warning: the volumes of {path} can't move to the team's role. To keep using them, outside the quota: \
+            "the volumes of {path} can't move to the policy's role. To keep using them, outside the quota: \
              tepui policy set {path} --role={role}"
         ))
     });
@@ -156,12 +189,25 @@ mod tests {
             Definition::of_app(&view(&json!({"id": "/shop/pod", "role": "shop", "volumes": volumes}))),
             Definition::of_job(&json!({"group": "/shop", "name": "night"})),
         ];
-        let warnings = migration_warnings("shop", &older);
+        let warnings = migration_warnings(Some("shop"), &older);
         assert_eq!(warnings.len(), 2);
         assert!(warnings[0].contains("app /shop/db, app /shop/pod, job /shop/night"));
         assert!(warnings[1].ends_with("tepui policy set /shop/db --role=marathon"));
         assert!(warnings[0].ends_with("`tepui app update ID FILE --replace` or `tepui job create FILE`"));
-        assert!(migration_warnings("shop", &[]).is_empty());
+        assert!(migration_warnings(Some("shop"), &[]).is_empty());
+    }
+
+    #[test]
+    fn only_definitions_in_its_role_may_outlast_a_team() {
+        let policies = json!({"/shop": {"role": "shop"}, "/shop/old": {"role": "marathon"}});
+        let grants =
+            serde_json::from_value(json!({"version": 1, "grants": [], "policies": policies})).unwrap();
+        let may_stay = |definition| refuse_other_roles(&grants, &Path::of("/shop"), &[definition]).is_ok();
+        let app = |role: &str| Definition::of_app(&view(&json!({"id": "/shop/web", "role": role})));
+        let job = |group: &str| Definition::of_job(&json!({"group": group, "name": "night"}));
+
+        assert!(may_stay(app("shop")) && may_stay(job("/shop")));
+        assert!(!may_stay(app("marathon")) && !may_stay(job("/shop/old")));
     }
 
     #[test]
@@ -171,6 +217,8 @@ mod tests {
             Definition::of_app(&view(&json!({"id": "/shop/web", "labels": labels}))),
             Definition::of_job(&json!({"group": "/shop", "name": "night", "labels": labels})),
         ];
-        assert!(migration_warnings("shop", &older)[0].ends_with("Deploy them again with `tepui apply`"));
+        assert!(
+            migration_warnings(Some("shop"), &older)[0].ends_with("Deploy them again with `tepui apply`")
+        );
     }
 }
