@@ -22,7 +22,7 @@ use super::install::{
     Former, InstallFlag, Installer, Settings, Unit, keep_work_dir, log_level, report_started,
 };
 use super::join::{self, JoinFlag};
-use super::removal::stop_tasks;
+use super::removal::{await_revocation, is_removal, stop_tasks};
 use super::server::ports;
 use super::service::{LOGGING, discover_ip, extra_arguments, raise_open_files, warn_of_extra_arguments};
 use crate::process::{self, AgentPart, Running};
@@ -285,8 +285,14 @@ async fn serve(
     };
 
     // With separate daemons, the agent has killed its tasks on the master's order, and nobody waits for a report.
-    if membership.is_some() {
+    if let Some(member) = membership {
         Box::pin(stop_tasks(config, membership)).await;
+        // The exit code tells a supervisor whether to start the agent again.
+        if !is_removal(&error)
+            && let Some(refusal) = Box::pin(await_revocation(member)).await
+        {
+            return Err(failed(refusal));
+        }
     }
     Err(error)
 }

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authority::client::{exchange, json_request};
+use authority::client::{check_in, exchange, json_request};
 use cluster::{ClusterError, Handle, Membership};
 use command_line::invocation::CommandError;
 use model::error_chain;
@@ -15,10 +15,27 @@ use serde_json::json;
 use serving::problems::{self, Problem, ProblemKind, Subject};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Time between the two steps of `tepui agents remove`, at most.
+const REVOCATION_TIMEOUT: Duration = Duration::from_secs(3);
+const REVOCATION_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Whether a command has failed because its host was removed from the cluster.
 pub fn is_removal(error: &CommandError) -> bool {
     matches!(error, CommandError::Failed(error) if error.downcast_ref().is_some_and(ClusterError::is_removal))
+}
+
+/// The servers' refusal of this host, if it comes soon. `tepui agents remove` has the master end the agent just before it
+/// removes the host.
+pub async fn await_revocation(member: &Membership) -> Option<ClusterError> {
+    let refusal = async {
+        loop {
+            match check_in(member, member.endpoints()).await {
+                Err(error) if error.is_removal() => return error,
+                _ => tokio::time::sleep(REVOCATION_INTERVAL).await,
+            }
+        }
+    };
+    tokio::time::timeout(REVOCATION_TIMEOUT, Box::pin(refusal)).await.ok()
 }
 
 /// Stops all containers of an agent that has stopped, and tells the servers if that has worked.

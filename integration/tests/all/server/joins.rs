@@ -20,7 +20,7 @@ fn each_failed_join_gives_one_message_with_the_cause() {
     let former = start_first_server(&mut site.host(1), "tepui server");
     let mut server = site.host(1);
     let printed = start_first_server(&mut server, "tepui server --agent");
-    let mut host = site.host(2);
+    let host = site.host(2);
     let short_lived = server.run("tepui token create agent --valid=1secs");
     let revoked = server.run("tepui token create agent");
     server.run(&format!("tepui token revoke {revoked}"));
@@ -56,7 +56,7 @@ fn each_failed_join_gives_one_message_with_the_cause() {
     // The failures have left nothing behind, and a server with --agent is a complete cluster.
     site.user.run(&printed.login);
     assert_eq!(site.user.run("tepui run --quiet -- hostname"), "h1");
-    host.start(&printed.agent);
+    let agent = host.spawn(&printed.agent);
     site.wait_until_healthy(Size { servers: 1, agents: 2 });
     server.run("tepui image list");
     assert_fails(&site.user, "tepui image pull busybox", "each agent has its own");
@@ -65,5 +65,6 @@ fn each_failed_join_gives_one_message_with_the_cause() {
 
     // systemd doesn't restart a service after this exit code.
     site.user.run(&format!("tepui agents remove {}", host.network.ip));
-    eventually("the agent has exited", || (host.try_run("tepui agent").code == 3).then_some(()));
+    agent.wait().expect(3);
+    host.try_run("tepui agent").expect(3);
 }

@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use authority::ServerAddress;
-use authority::client::{check_in, exchange, json_request};
+use authority::client::{exchange, json_request};
 use authority::encryption::{HostReport, REPORT_PATH, Stage, tunnel_address};
 use background::Loops;
 use cluster::{ClusterView, Layout, Membership};
@@ -17,7 +17,7 @@ use host::Host;
 use model::error_chain;
 use sdk::http::{HttpClient, HttpRequest};
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 /// The pause between two rounds of repairs, probes and reports.
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -72,16 +72,12 @@ pub fn leave_if_removed(layout: &Layout, error: &CommandError) {
     }
 }
 
-/// Asks the servers. `tepui agents remove` has the master end the agent just before it removes the host.
+/// Asks the servers whether an agent's host has been removed.
 fn is_revoked(layout: &Layout) -> bool {
     let Ok(Some(member)) = Membership::read(layout) else { return false };
-    let refusal = async {
-        while !check_in(&member, member.endpoints()).await.is_err_and(|error| error.is_removal()) {
-            sleep(QUICK_INTERVAL).await;
-        }
-    };
     !member.is_server()
-        && block_on(async { timeout(INTERVAL, Box::pin(refusal)).await.map_err(failed) }).is_ok()
+        && block_on(async { Ok(super::removal::await_revocation(&member).await) })
+            .is_ok_and(|refusal| refusal.is_some())
 }
 
 async fn run_round(mut host: Box<Host>, view: &watch::Receiver<ClusterView>) -> Box<Host> {
