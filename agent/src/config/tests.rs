@@ -188,6 +188,36 @@ fn an_unusable_profile_device_or_default_container_prevents_startup() {
 }
 
 #[test]
+fn a_default_container_with_a_setting_that_would_be_dropped_prevents_startup() {
+    let read =
+        |fields: &str| with(&[("default_container_info", &format!(r#"{{"type": "MESOS", {fields}}}"#))]);
+    for (fields, cause) in [
+        (r#""docker": {"image": "debian"}"#, "ignores 'docker'"),
+        (r#""image": {"kind": "DOCKER", "id": "debian"}"#, "'image'"),
+        (r#""linuxInfo": {"ipcInfo": {"mode": "PRIVATE"}}"#, "'linuxInfo'"),
+        (r#""linux_info": {"ipc_mode": "PRIVAT"}"#, "'ipc_mode'"),
+        (r#""volumes": [{"container_path": "/tmp", "mode": "RW", "hostPath": "t"}]"#, "'hostPath'"),
+    ] {
+        let message = read(fields).unwrap_err().why;
+        assert!(message.contains(cause), "{message}");
+    }
+
+    for fields in [
+        r#""_comment": "x", "volumes": [], "docker": null"#,
+        r#""volumes": {"container_path": "/tmp", "mode": "RW", "host_path": "t"}"#,
+        r#""mesos": {"image": {"type": "DOCKER", "docker": {"name": "debian"}}}"#,
+    ] {
+        assert!(read(fields).is_ok(), "{fields}");
+    }
+}
+
+#[test]
+fn only_the_local_authorizer_is_accepted() {
+    assert!(with(&[("authorizer", "local")]).is_ok());
+    assert!(with(&[("authorizer", "com_example_Authorizer")]).unwrap_err().why.contains("--acls"));
+}
+
+#[test]
 fn limiting_swap_is_accepted() {
     with(&[("cgroups_limit_swap", "true")]).unwrap();
 }

@@ -12,6 +12,16 @@ pub fn refuse_unsupported(values: &FlagValues) -> Result<(), BadFlag> {
     let table = [UnsupportedSwitches::table(), UnsupportedFlags::table()].concat();
     // A value may be a secret, so it isn't shown.
     let mut errors = unsupported(values, &table, |name, value| invalid_flag(name, "…", advice(name, value)))?;
+    // Mesos: any other authorizer is a module. Without it, everything would be allowed.
+    if let Some(name) = values.given("authorizer")
+        && name != "local"
+    {
+        errors.push(invalid_flag(
+            "authorizer",
+            name,
+            "modules are not supported; leave the flag out and give --acls",
+        ));
+    }
     errors.extend(flags.isolation.parse(isolation::parse).err());
     errors.extend(disk_space::logger(flags).err());
     refuse_all(errors)

@@ -153,8 +153,7 @@ impl Invocation {
 
         logging::start(flags.typed::<CommonFlags>().log_format.text(), level).map_err(usage)?;
         flags.log();
-        environment.warn_of_unevaluated();
-        warn_of_unread_defaults(self.legacy);
+        check_dropped_variables(table, &flags, &environment.package_variables, self.legacy)?;
         if !self.not_flags.is_empty() {
             let ignored = self.not_flags.join(" ");
             tracing::warn!(
@@ -210,14 +209,6 @@ impl Environment {
             self.package_variables.iter().rfind(|(assigned, _)| assigned.eq_ignore_ascii_case(name))?;
         value.as_ref().map(OsString::from)
     }
-
-    fn warn_of_unevaluated(&self) {
-        for (name, _) in self.package_variables.iter().filter(|(_, value)| value.is_none()) {
-            tracing::warn!(
-                "ignoring {name} in /etc/default: its value needs a shell; write the value itself"
-            );
-        }
-    }
 }
 
 /// Selects the context of a client command, and looks for a server on this host.
@@ -238,26 +229,44 @@ fn add_context(flags: &mut Flags, command: &str) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Warns about `MESOS_*` variables that are in `/etc/default` but not in the environment.
-/// Mesos: the start script of its packages exports the variables in these files, and the daemons don't read them.
-fn warn_of_unread_defaults(legacy: Option<Legacy>) {
+/// Warns about the variables in `/etc/default` whose flags stay unset, or fails if one of them is a protection.
+fn check_dropped_variables(
+    table: &FlagSet,
+    flags: &Flags,
+    scheduler_variables: &[legacy_arguments::Variable],
+    legacy: Option<Legacy>,
+) -> Result<(), BadUsage> {
+    let check = |variable: &str, cause: String| {
+        if let Some(name) = legacy_arguments::flag_of(variable)
+            && table.lacks(flags, &name)
+        {
+            table.require_protection(flags, &name, &cause)?;
+            tracing::warn!("ignoring {cause}");
+        }
+        Ok::<(), BadUsage>(())
+    };
+
+    for (name, _) in scheduler_variables.iter().filter(|(_, value)| value.is_none()) {
+        check(name, format!("{name} in /etc/default: its value needs a shell; write the value itself"))?;
+    }
+
+    // Mesos: the start script of its packages exports the variables in these files, and the daemons don't read them.
     let files: &[&str] = match legacy {
         Some(Legacy::Master) => &["mesos", "mesos-master"],
         Some(Legacy::Agent) => &["mesos", "mesos-slave", "mesos-agent"],
         _ => &[],
     };
     for path in files.iter().map(|name| format!("/etc/default/{name}")) {
-        let names =
-            legacy_arguments::read_variables(&path).unwrap_or_default().into_iter().map(|(name, _)| name);
-        let unread: Vec<String> =
-            names.filter(|name| name.starts_with("MESOS_") && std::env::var_os(name).is_none()).collect();
-        if !unread.is_empty() {
-            let unread = unread.join(", ");
-            tracing::warn!(
-                "ignoring {unread} in {path}: only Mesos' start script reads it; set them in the environment"
-            );
+        let mut variables = legacy_arguments::read_variables(&path).unwrap_or_default();
+        variables.retain(|(_, value)| !matches!(value.as_deref(), Some("" | "false")));
+        for (name, _) in variables {
+            check(
+                &name,
+                format!("{name} in {path}: only Mesos' start script reads it; set it in the environment"),
+            )?;
         }
     }
+    Ok(())
 }
 
 /// Renews a certificate from `tepui ca` whenever it is due. Commands wait for the first attempt, as they may exit before
@@ -404,5 +413,39 @@ mod tests {
         assert!(restored.with_last_as_typed(2).is_none() && !restored.escapes_last(2));
         let invocation = Invocation::read(["tepui", "run", "--", "ls"].iter().map(OsString::from).collect());
         assert!(invocation.escapes_last(1) && !invocation.escapes_last(0) && !invocation.escapes_last(9));
+    }
+
+    model::flags! {
+        struct SchedulerFlags {
+            /// Password.
+            http_credentials: Option<String>,
+            /// Name.
+            hostname: Option<String>,
+        }
+    }
+
+    #[test]
+    fn a_password_that_needs_a_shell_prevents_startup_unless_the_start_script_has_passed_it() {
+        let check = |flags: &Flags, name: &str| {
+            let variables = [(name.to_owned(), None)];
+            check_dropped_variables(
+                &FlagSet::of::<SchedulerFlags>(),
+                flags,
+                &variables,
+                Some(Legacy::Marathon),
+            )
+        };
+        let mut flags = Flags::default();
+        for name in
+            ["MARATHON_HTTP_CREDENTIALS", "MARATHON_CMD_http_credentials", "MESOSPHERE_HTTP_CREDENTIALS"]
+        {
+            assert!(check(&flags, name).is_err(), "{name}");
+        }
+        for name in ["MARATHON_HOSTNAME", "JAVA_OPTS", "HTTP_CREDENTIALS"] {
+            assert!(check(&flags, name).is_ok(), "{name}");
+        }
+
+        flags.values.set("http_credentials", "a:b");
+        assert!(check(&flags, "MARATHON_HTTP_CREDENTIALS").is_ok());
     }
 }

@@ -70,6 +70,13 @@ pub fn read_variables(path: &str) -> Result<Vec<Variable>, BadUsage> {
     }
 }
 
+/// The name of the flag that a variable in such a file stands for, if it has the prefix of a package.
+pub fn flag_of(variable: &str) -> Option<String> {
+    let prefixes =
+        ["MESOS_", "MESOSPHERE_", "MARATHON_CMD_", "MARATHON_", "CHRONOS_CMD_", "CHRONOS_", "LIBPROCESS_"];
+    prefixes.iter().find_map(|prefix| variable.strip_prefix(prefix)).map(str::to_ascii_lowercase)
+}
+
 /// Parses the lines of the form `[export ]NAME=VALUE`, with optional quotes around the value.
 fn variables(text: &str) -> Vec<Variable> {
     text.lines().filter_map(assignment).collect()

@@ -24,7 +24,7 @@ use super::install::{
 use super::join::{self, JoinFlag};
 use super::removal::{await_revocation, is_removal, stop_tasks};
 use super::server::ports;
-use super::service::{LOGGING, discover_ip, extra_arguments, raise_open_files, warn_of_extra_arguments};
+use super::service::{LOGGING, check_extra_arguments, discover_ip, extra_arguments, raise_open_files};
 use crate::process::{self, AgentPart, Running};
 use crate::settings::defaults;
 
@@ -64,7 +64,7 @@ fn refuse_beside_server_volumes() -> Result<(), CommandError> {
 /// Runs an agent until a signal arrives.
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let mut flags = invocation.flags(&TABLE, matches, log_level(matches))?;
-    warn_of_extra_arguments(matches);
+    check_extra_arguments(&TABLE, &flags, invocation, matches)?;
     keep_work_dir(Unit::Agent, &mut flags);
     let token = join::token(&mut flags);
     let agent::Flags { ip_discovery_command, ip, master, work_dir, .. } = flags.typed();

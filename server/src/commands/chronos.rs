@@ -8,13 +8,15 @@ use command_line::logging::Level;
 use security::tls::flags as tls;
 
 use super::scheduler::{self, login};
-use super::service::{LOGGING, raise_open_files};
+use super::service::{LOGGING, raise_open_files, require_https};
 use crate::process::{self, ChronosPart};
 
 model::flags! {
     pub struct ChronosFlags {
         server: chronos::Flags,
         login: login::LoginFlags,
+        /// Credentials for ZooKeeper, user:password, unless its URL has some.
+        zk_auth: Option<String>,
     }
 }
 
@@ -36,12 +38,45 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     if invocation.legacy == Some(Legacy::Chronos) && !chronos_flags.service().names_store() {
         chronos_flags.zk.set(scheduler::default_store(chronos_flags.master.text(), "chronos"));
     }
+    if let Some(credentials) = flags.typed::<ChronosFlags>().zk_auth.trimmed() {
+        add_zookeeper_credentials(&mut chronos_flags, credentials);
+    }
     let (client, principal) = login::client(&flags)?;
     let config = Config::from_flags(&chronos_flags, client, principal)?;
+    require_https(&flags.values, config.service.http.tls.is_some())?;
     process::run(|| {
         Ok(process::Config {
             chronos: Some(ChronosPart { config, has_console: true }),
             ..process::Config::default()
         })
     })
+}
+
+/// Chronos: `--zk_auth` is a digest for the ensemble that has its jobs.
+fn add_zookeeper_credentials(flags: &mut chronos::Flags, credentials: &str) {
+    for flag in [&mut flags.zk, &mut flags.zk_hosts] {
+        if let Some(address) = flag.trimmed()
+            && !address.contains('@')
+        {
+            let url = format!("zk://{credentials}@{}", address.trim_start_matches("zk://"));
+            flag.set(url);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn zk_auth_applies_to_an_ensemble_without_credentials() {
+        let mut flags = chronos::Flags::default();
+        flags.zk.set("zk://first:secret@a:2181/chronos");
+        flags.zk_hosts.set("a:2181,b:2181");
+
+        add_zookeeper_credentials(&mut flags, "user:password");
+
+        assert_eq!(flags.zk.text(), Some("zk://first:secret@a:2181/chronos"));
+        assert_eq!(flags.zk_hosts.text(), Some("zk://user:password@a:2181,b:2181"));
+    }
 }

@@ -7,7 +7,7 @@ use command_line::logging::Level;
 use master::Config;
 use security::tls::flags as tls;
 
-use super::service::{LOGGING, discover_ip, extra_arguments, raise_open_files, warn_of_extra_arguments};
+use super::service::{LOGGING, check_extra_arguments, discover_ip, extra_arguments, raise_open_files};
 use crate::console;
 use crate::process::{self, MasterPart};
 
@@ -31,7 +31,7 @@ pub fn describe(command: Command) -> Command {
 /// Runs a master until a signal arrives.
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let mut flags = invocation.flags(&TABLE, matches, Level::Service)?;
-    warn_of_extra_arguments(matches);
+    check_extra_arguments(&TABLE, &flags, invocation, matches)?;
     let MasterFlags { server, sso } = flags.typed();
     discover_ip(&server.ip_discovery_command, &server.ip, &mut flags.values)?;
 

@@ -4,7 +4,9 @@ use std::net::IpAddr;
 use std::process::{Command, Stdio};
 
 use clap::{Arg, ArgMatches};
-use model::flags::{BadFlag, FlagValues, Setting};
+use command_line::flags::{BadUsage, FlagSet, Flags, all_values};
+use command_line::invocation::Invocation;
+use model::flags::{BadFlag, FlagValues, Setting, invalid_flag};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Mesos' flags for log files. They have no effect, since tepui logs to standard error.
@@ -17,9 +19,25 @@ pub fn extra_arguments() -> Arg {
     Arg::new("words").num_args(0..).hide(true)
 }
 
-pub fn warn_of_extra_arguments(matches: &ArgMatches) {
-    for word in matches.get_many::<String>("words").into_iter().flatten() {
-        tracing::warn!("ignoring the argument '{word}': it is not a flag; flags are written --name=value");
+pub fn check_extra_arguments(
+    table: &FlagSet,
+    flags: &Flags,
+    invocation: &Invocation,
+    matches: &ArgMatches,
+) -> Result<(), BadUsage> {
+    table.check_stray_words(flags, &invocation.arguments, &all_values(matches, "words"))
+}
+
+/// Refuses `--disable_http` of Marathon and Chronos without TLS. There it leaves only HTTPS, and here the one port would
+/// serve cleartext.
+pub fn require_https(values: &FlagValues, has_tls: bool) -> Result<(), BadFlag> {
+    match values.given("disable_http") {
+        Some(value) if !has_tls && !value.eq_ignore_ascii_case("false") => Err(invalid_flag(
+            "disable_http",
+            value,
+            "the API would be served without TLS; give --ssl_enabled, --ssl_cert_file and --ssl_key_file",
+        )),
+        _ => Ok(()),
     }
 }
 
@@ -56,6 +74,16 @@ pub fn raise_open_files() {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_scheduler_that_must_not_serve_http_needs_tls() {
+        let mut values = FlagValues::default();
+        assert!(require_https(&values, false).is_ok());
+        values.set("disable_http", "false");
+        assert!(require_https(&values, false).is_ok());
+        values.set("disable_http", "true");
+        assert!(require_https(&values, false).is_err() && require_https(&values, true).is_ok());
+    }
 
     #[test]
     fn ip_discovery_command_output_is_the_address() {

@@ -138,5 +138,4 @@ pub const IGNORED: &[&str] = &[
     "slack_token",
     "ssl_keystore_password",
     "task_epsilon",
-    "zk_auth",
 ];

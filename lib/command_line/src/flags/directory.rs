@@ -65,23 +65,28 @@ fn joined(name: String, path: PathBuf) -> Result<Entry, DirError> {
     Ok(Entry { name, value: parts.join(";"), path })
 }
 
-/// Warnings about entries of the directory that are not flags.
-pub fn warnings(directory: &Path) -> Vec<String> {
+/// An entry of the directory whose content isn't read.
+pub struct Stray {
+    pub name: String,
+    pub cause: String,
+}
+
+/// The entries that look like settings, but have no effect.
+pub fn strays(directory: &Path) -> Vec<Stray> {
     let Ok(files) = fs::read_dir(directory) else { return Vec::new() };
-    let warning = |path: PathBuf| {
+    let stray = |path: PathBuf| {
+        let name = name_of(&path)?;
         let shown = path.display();
-        let name = name_of(&path).filter(|name| path.is_file() || is_in_parts(&path, name));
-        match name {
-            None => Some(format!("ignoring {shown}: it is not a file named like a flag")),
-            Some(name) if name.starts_with('?') && fs::metadata(&path).is_ok_and(|file| file.len() > 1) => {
-                Some(format!(
-                    "ignoring the contents of {shown}: a file named '?…' sets a boolean by its name"
-                ))
-            }
-            Some(_) => None,
-        }
+        let cause = if !path.is_file() && !is_in_parts(&path, &name) {
+            format!("{shown} is neither a file nor a link to one")
+        } else if name.starts_with('?') && fs::metadata(&path).is_ok_and(|file| file.len() > 1) {
+            format!("{shown} has contents, but a file named '?…' sets a boolean by its name")
+        } else {
+            return None;
+        };
+        Some(Stray { name, cause })
     };
-    files.flatten().filter_map(|file| warning(file.path())).collect()
+    files.flatten().filter_map(|file| stray(file.path())).collect()
 }
 
 /// The flag's name; none for files that editors and package managers leave behind.

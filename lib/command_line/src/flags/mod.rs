@@ -5,6 +5,7 @@
 
 mod components;
 mod directory;
+mod dropped;
 mod spelling;
 mod unknown;
 mod value_names;
@@ -58,7 +59,7 @@ const LISTS: [&str; 1] = ["accept"];
 const VERBATIM: [&str; 3] = ["command", "ip_discovery_command", "name"];
 
 /// Flags whose value is or may contain a secret. ZooKeeper URLs are recognised by their credentials.
-const SECRETS: [&str; 7] = [
+const SECRETS: [&str; 8] = [
     "docker_config",
     "heartbeat_url",
     "http_credentials",
@@ -66,6 +67,7 @@ const SECRETS: [&str; 7] = [
     "join",
     "mesos_authentication_secret",
     "notify_url",
+    "zk_auth",
 ];
 
 /// The flags that a command takes.
@@ -228,12 +230,13 @@ impl FlagSet {
         self.environment(sources, &mut found)?;
 
         let mut notes = Vec::new();
+        let mut strays = Vec::new();
         for (directory, must_exist) in self.directories(&found, sources) {
             let entries = directory::read(&directory, must_exist)?;
             found.is_reading_mesos = directory.to_string_lossy().starts_with("/etc/mesos");
             self.directory(&entries, &mut found);
             notes.push(Note::Read(entries.iter().map(|entry| entry.path.clone()).collect()));
-            notes.extend(directory::warnings(&directory).into_iter().map(Note::Ignored));
+            strays.extend(directory::strays(&directory));
         }
 
         // The single files are those of Mesos' packages.
@@ -243,6 +246,10 @@ impl FlagSet {
         self.check_refused(&found)?;
         notes.retain(|note| *note != Note::Read(Vec::new()));
         let mut flags = self.values(&found)?;
+        for stray in strays {
+            self.require_protection(&flags, &spelling::underscored(&stray.name), &stray.cause)?;
+            notes.push(Note::Ignored(format!("ignoring a setting: {}", stray.cause)));
+        }
         flags.notes.splice(0..0, notes);
         flags.from_mesos = found.from_mesos;
 

@@ -191,7 +191,22 @@ fn flag_directories_support_booleans_and_deprecated_names() {
     assert_eq!(case.text("strict").as_deref(), Some("false"));
     assert_eq!(case.text("agent_ping_timeout").as_deref(), Some("2secs"));
     let notes = case.resolve().unwrap().notes;
-    assert_eq!(notes.iter().filter(|note| matches!(note, Note::Ignored(_))).count(), 3, "{notes:?}");
+    assert_eq!(notes.iter().filter(|note| matches!(note, Note::Ignored(_))).count(), 2, "{notes:?}");
+}
+
+#[test]
+fn a_protection_whose_file_is_a_broken_link_is_refused_unless_another_source_sets_it() {
+    let directory = directory(&[]);
+    for name in ["work_dir", "port"] {
+        std::os::unix::fs::symlink("/nonexistent", directory.path().join(name)).unwrap();
+    }
+    let mut case = Case { directory: Some(directory.path().to_owned()), ..Case::default() };
+
+    let refusal = case.resolve().unwrap_err().to_string();
+    assert!(refusal.starts_with("--work_dir would be dropped"), "{refusal}");
+
+    case.arguments = vec!["--work_dir=/w"];
+    assert!(case.resolve().is_ok());
 }
 
 #[test]

@@ -10,7 +10,7 @@ use marathon::Config;
 use security::tls::flags as tls;
 
 use super::scheduler::{self, login};
-use super::service::{LOGGING, raise_open_files};
+use super::service::{LOGGING, raise_open_files, require_https};
 use crate::process::{self, MarathonPart};
 
 model::flags! {
@@ -47,6 +47,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     }
     let (client, principal) = login::client(&flags)?;
     let config = Config::from_flags(&marathon_flags, client, principal)?;
+    require_https(&flags.values, config.service.http.tls.is_some())?;
     process::run(|| {
         Ok(process::Config {
             marathon: Some(MarathonPart { config, has_console: true }),
