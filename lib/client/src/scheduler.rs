@@ -89,8 +89,9 @@ pub struct SchedulerClient {
     /// `Marathon` or `Chronos`. In lower case it is also the name of the address flag and of the command that starts
     /// the scheduler.
     name: &'static str,
-    /// Printed only once the scheduler responds, because some commands merely probe whether a scheduler exists.
-    warning: Option<String>,
+    /// Why the address may be that of another cluster. Changes are then refused. Reads cause a warning once the scheduler
+    /// responds, because some commands merely probe whether a scheduler exists.
+    doubt: Option<String>,
     /// Shows a warning to the user.
     warn: fn(&str),
     /// Stands in for the master that the scheduler reports.
@@ -122,10 +123,10 @@ impl SchedulerClient {
         name: &'static str,
         http: HttpClient,
         locator: SchedulerLocator,
-        warning: Option<String>,
+        doubt: Option<String>,
         warn: fn(&str),
     ) -> SchedulerClient {
-        SchedulerClient { http, locator, last_address: Mutex::default(), name, warning, warn, master: None }
+        SchedulerClient { http, locator, last_address: Mutex::default(), name, doubt, warn, master: None }
     }
 
     /// Makes this the scheduler's master, whichever address the scheduler reports.
@@ -135,19 +136,27 @@ impl SchedulerClient {
     }
 
     /// Silences the warnings in responses, for callers that take them from a dry run, where they can name the workload.
-    /// The client's own warning about its address is printed now, unless a response has done that.
     #[must_use]
     pub fn without_warnings(&self) -> SchedulerClient {
         let last_address = self.last_address().clone();
-        if last_address.is_none() {
-            self.warning.iter().for_each(|warning| (self.warn)(warning));
-        }
-        let quiet = SchedulerClient::new(self.name, self.http.clone(), self.locator.clone(), None, |_| ());
+        let quiet = SchedulerClient::new(
+            self.name,
+            self.http.clone(),
+            self.locator.clone(),
+            self.doubt.clone(),
+            |_| (),
+        );
         SchedulerClient { last_address: Mutex::new(last_address), master: self.master.clone(), ..quiet }
     }
 
     /// Sends a request, and prints the warnings in its response.
     pub async fn send(&self, method: Method, path: &str, body: Option<&Value>) -> Result<HttpResponse> {
+        if let Some(doubt) = &self.doubt
+            && method != Method::GET
+        {
+            return Err(Error::WrongServer(doubt.clone()));
+        }
+
         let request = body.map_or_else(|| HttpRequest::get(path), |body| json_request(path, body));
         // Only Marathon knows this header.
         let (name, value) = PODS_AS_APPS;
@@ -167,7 +176,7 @@ impl SchedulerClient {
 
                     // The warning about the address is printed at the first response.
                     if self.last_address().replace(address).is_none() {
-                        self.warning.iter().for_each(|warning| (self.warn)(warning));
+                        self.doubt.iter().for_each(|doubt| (self.warn)(&format!("warning: {doubt}")));
                     }
                     report_warnings(&response, self.warn);
                     return Ok(response);
@@ -271,6 +280,29 @@ pub(crate) fn warning_text(header: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_scheduler_that_may_be_of_another_cluster_gets_no_change() {
+        let doubt = Some("give --marathon".to_owned());
+        let client = SchedulerClient::new(
+            "Marathon",
+            HttpClient::new(),
+            SchedulerLocator::At(Vec::new()),
+            doubt,
+            |_| (),
+        );
+
+        for client in [client.without_warnings(), client] {
+            assert!(matches!(
+                client.send(Method::DELETE, "/v2/apps/a", None).await,
+                Err(Error::WrongServer(_))
+            ));
+            assert!(matches!(
+                client.send(Method::GET, "/v2/apps/a", None).await,
+                Err(Error::NoServer { .. })
+            ));
+        }
+    }
 
     #[test]
     fn warning_header_text_is_extracted() {

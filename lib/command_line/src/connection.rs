@@ -135,7 +135,7 @@ impl Connection<'_> {
         let shown = coordination::without_login(flag.text());
         let locator =
             SchedulerLocator::parse(flag.text()).ok_or_else(|| flag.invalid_value(&shown, expected))?;
-        Ok(SchedulerClient::new(name, self.http()?, locator, self.local_default_warning(flag), warn))
+        Ok(SchedulerClient::new(name, self.http()?, locator, self.doubt_of_default(flag), warn))
     }
 
     /// A client and an address for `/cluster/` and `/v2/`; none unless the cluster is one of `tepui server`.
@@ -157,8 +157,8 @@ impl Connection<'_> {
             return Ok(MasterLocator::At(server.master.clone()));
         }
         let MasterFlag { master, .. } = self.flags.typed();
-        if let Some(warning) = self.local_default_warning(&master) {
-            print::note(warning);
+        if let Some(doubt) = self.doubt_of_default(&master) {
+            return Err(usage(doubt));
         }
         let text = master.text();
         let invalid =
@@ -166,15 +166,15 @@ impl Connection<'_> {
         Ok(text.parse().map_err(invalid)?)
     }
 
-    /// A warning if `flag` has its default while another flag or variable names a remote host: a server on this host may
+    /// A message if `flag` has its default while another flag or variable names a remote host: a server on this host may
     /// belong to another cluster.
-    fn local_default_warning(self, flag: &Setting<String>) -> Option<String> {
+    fn doubt_of_default(self, flag: &Setting<String>) -> Option<String> {
         let source = remote_address_source(self.flags)?;
         if flag.is_given() {
             return None;
         }
         Some(format!(
-            "warning: {source} names another host, but --{} is not set; using {}",
+            "{source} names another host, but --{} is not set; give it, since {} may belong to another cluster",
             flag.name(),
             flag.text()
         ))
