@@ -66,6 +66,8 @@ fn versions_keep_their_digests_through_pushes_rollbacks_and_an_outage() {
 
     registry.stop();
     stack("up -d --pull always", &["db", "added"], &first.name).expect(1);
+    let refused = marathon.send("PUT", "/v2/apps/web?pull=true", &json!({"cpus": 0.02}));
+    refused.expect(422);
     let warned = create("--id=late").stderr;
     assert!(warned.contains("may be outdated"), "{warned}");
     assert_runs("late", "three");

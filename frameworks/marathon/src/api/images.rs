@@ -42,7 +42,21 @@ impl ApiRequest {
             for (lookup, choice) in batch.iter().zip(join_all(choices).await) {
                 self.image_warnings()
                     .extend(choice.warning.clone().map(|text| (lookup.order.app.clone(), text)));
+                let failure = choice.warning.clone();
                 lookup.apply(choice, change)?;
+
+                // The change would succeed with the image that the user wants to replace.
+                if let Some(why) = failure
+                    && lookup.order.image.force
+                    && self.parameters.is_set("pull", false)
+                {
+                    let (id, name) = (&lookup.order.app, &lookup.order.image.name);
+                    return Err(Refusal::new(
+                        422,
+                        format!("{id}: failed to pull {name}; without --pull: {why}"),
+                    )
+                    .about(id));
+                }
             }
         }
         for (id, app) in &change.apps {
