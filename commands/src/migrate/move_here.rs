@@ -26,6 +26,7 @@ model::flags! {
         /// Start an app on new, empty volumes instead of its data.
         empty: bool,
         /// Use the copies of volumes although they are empty, look partly copied, or have not changed since the app stopped.
+        /// Also move a workload that still writes to host paths.
         copied: bool,
     }
 }
@@ -57,6 +58,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     };
     let consent = Consent {
         starts_empty: options.starts_empty,
+        is_copied: options.is_copied,
         is_forced: options.pace.is_forced,
         stops_first: options.pace.stop_first,
         ..move_flags.plan.read()?

@@ -16,6 +16,7 @@ pub(in super::super) struct Consent {
     pub adds_docker_defaults: bool,
     pub starts_empty: bool,
     pub has_empty_host_paths: bool,
+    pub is_copied: bool,
     pub ignores_routes: bool,
     pub is_edited: bool,
     pub is_forced: bool,
@@ -133,9 +134,19 @@ impl Entry {
             Some("is blocked; --force tries it anyway")
         } else if !verdict.empty_volumes.is_empty() && !consent.starts_empty {
             Some("would start on empty volumes; --empty allows that")
+        } else if self.writes_to_host_paths() && !consent.is_copied && !consent.has_empty_host_paths {
+            Some(
+                "still writes to host paths, so a copy of them may be outdated; stop it on the old cluster and copy them, or \
+                 give --copied",
+            )
         } else {
             None
         }
+    }
+
+    /// Whether it can still change files on the old cluster's hosts.
+    fn writes_to_host_paths(&self) -> bool {
+        runs(&self.old) && !Mounts::of(&self.old).written_host_paths.is_empty()
     }
 
     fn objection_to_return(&self, consent: Consent) -> Option<&'static str> {
@@ -183,6 +194,24 @@ mod tests {
         assert_eq!(entry.objection(Side::New, stop_first), None);
         entry.lacks_host_paths = true;
         assert!(entry.objection(Side::New, forced).unwrap().contains("--empty_host_paths"));
+    }
+
+    #[test]
+    fn an_app_that_still_writes_to_a_host_path_moves_only_if_its_copy_is_confirmed() {
+        let objection = |instances: u32, mode: &str, consent| {
+            let volumes = json!([{"hostPath": "/srv/db", "containerPath": "/db", "mode": mode}]);
+            let app = json!({"id": "/a", "instances": instances, "container": {"volumes": volumes}});
+            Entry::new(Definition::of_app(&app), None).objection(Side::New, consent)
+        };
+
+        assert!(
+            objection(1, "RW", Consent { is_forced: true, ..Consent::default() })
+                .unwrap()
+                .contains("--copied")
+        );
+        assert_eq!(objection(1, "RW", Consent { is_copied: true, ..Consent::default() }), None);
+        assert_eq!(objection(0, "RW", Consent::default()), None);
+        assert_eq!(objection(1, "RO", Consent::default()), None);
     }
 
     #[test]
