@@ -21,6 +21,8 @@ model::flags! {
     pub struct EncryptionFlags {
         /// How long to wait for the hosts.
         timeout: Duration = "90secs",
+        /// Turn encryption off without asking, although that cuts off the agents behind NAT.
+        yes: bool,
         api: ClusterApiFlags,
     }
 }
@@ -47,10 +49,15 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             Some(_) => return Err(usage("expected on or off, or nothing to show the state")),
         };
     let timeout = flags.typed::<EncryptionFlags>().timeout.get()?;
+    let is_confirmed = flags.typed::<EncryptionFlags>().yes.get()?;
     let as_json = flags.json()?;
     let api = ClusterApi::connect(flags)?;
 
     run_async(async {
+        if switch == Some(Switch::Off) && !is_confirmed {
+            confirm_off(&api.get(ENCRYPTION_PATH).await?)?;
+        }
+
         let status: EncryptionStatus = match switch {
             Some(switch) => tokio::select! {
                 status = Box::pin(carry_out(&api, switch, timeout)) => status?,
@@ -70,6 +77,18 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         ensure!(status.problems.is_empty(), "not all tunnels work");
         Ok(())
     })
+}
+
+/// Asks for confirmation if hosts can be reached only through the tunnels.
+fn confirm_off(status: &EncryptionStatus) -> anyhow::Result<()> {
+    if status.behind_nat.is_empty() || !status.stage.is_committed() {
+        return Ok(());
+    }
+    let consequence = format!(
+        "Without encryption, the ingress and other hosts can't reach the tasks behind NAT, on {}. Drain those agents first.",
+        status.behind_nat.join(", ")
+    );
+    crate::volume::confirm(&consequence, false)
 }
 
 fn headline(status: &EncryptionStatus) -> String {
@@ -98,13 +117,6 @@ async fn carry_out(api: &ClusterApi, switch: Switch, timeout: Duration) -> anyho
     let mut status: EncryptionStatus = api.post(ENCRYPTION_PATH, &switch).await?;
     if status.stage == Stage::Preparing {
         print::note(format_args!("testing the tunnels between {} hosts", status.hosts));
-    }
-    if switch == Switch::Off && !status.behind_nat.is_empty() {
-        print::note(visible(&format!(
-            "warning: the ingress and other hosts no longer reach the tasks behind NAT, on {}; drain those agents, or turn \
-             encryption on again",
-            status.behind_nat.join(", ")
-        )));
     }
 
     let mut polls_with_problems = 0;

@@ -187,6 +187,8 @@ fn encryption_survives_faults_and_a_restore_and_locks_nobody_out() {
     lab.site.wait_for(&home_page, |output| output.stdout == "h5\n");
 
     assert_contains(&user.run("tepui network encryption --json | jq -c .behind_nat"), &["h5"]);
+    assert_contains(&user.run("! tepui network encryption off </dev/null 2>&1"), &["behind NAT", "--yes"]);
+    assert_contains(&user.run("tepui network encryption || true"), &["encryption is on"]);
 
     user.run("tepui agents remove h5 --force");
     wait_until_clean(&home);
