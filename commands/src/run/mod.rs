@@ -18,6 +18,7 @@ mod volumes;
 use std::process::ExitCode;
 
 use clap::{Arg, ArgMatches, Command};
+use client::Optional as _;
 use command_line::flags::{FlagSet, all_values, repeatable};
 use command_line::invocation::{CommandResult, Invocation, block_on};
 use command_line::logging::Level;
@@ -106,7 +107,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let mut options = RunOptions::read(&flags, matches, positionals)?;
     let masters = client::Masters { http: options.http.clone(), locator: options.master.clone() };
     let named_paths = crate::volume::sources::named_paths(&all_values(matches, "volume"), async || {
-        masters.leader().await.ok()
+        masters.leader().await.if_running().transpose()
     })?;
     volumes::replace_host_paths(&mut options.task, options.role.as_str(), &named_paths)?;
     let code = block_on(session::run(options))?;

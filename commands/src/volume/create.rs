@@ -1,15 +1,17 @@
 //! `tepui volume create`: creates a named volume on an agent.
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use clap::{Arg, ArgMatches, Command};
 use command_line::connection::{self, with_master};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, finish, usage};
 use command_line::print::{self, visible};
 use model::named_volumes::VolumePath;
+use model::volumes::Obstacle;
 use serde_json::json;
 use stack::logic::volumes::records::Records;
 
+use super::from_backup::await_scan;
 use super::{paths_for, volume_of};
 use crate::agents;
 
@@ -45,12 +47,10 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let paths = paths_for(&master, volume_of(matches)).await?;
         let [path] = &paths[..] else { bail!("you are in several teams; write {}", paths.join(" or ")) };
 
+        // An empty volume would take the place of one whose backups the cluster has yet to find.
+        ensure!(await_scan(&master).await?, "{}", Obstacle::Unscanned { path: visible(path) });
+
         let records = Records::fetch(&master).await?;
-        if records.list.awaits_scan {
-            print::note(visible(&format!(
-                "{path} may have backups in the target, which has not been scanned since the cluster was restored"
-            )));
-        }
         for copy in records.all().filter(|copy| copy.path == *path) {
             records.require_confirmed(copy)?;
             if copy.is_lost() {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use api::PathId;
-use client::{AppVolumes, Volumes};
+use client::{AppVolumes, Master, Volumes};
 use command_line::flags::Flags;
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, visible};
@@ -141,9 +141,9 @@ fn find_lost_instances(app: &AppVolumes, statuses: &[&BackupStatus]) -> Vec<Stri
 }
 
 /// Waits until a restored cluster has found the backups that followed its state. Returns false if that takes too long.
-async fn await_scan(session: &CommandSession<'_>) -> anyhow::Result<bool> {
+pub(super) async fn await_scan(master: &Master) -> anyhow::Result<bool> {
     let deadline = Instant::now() + SCAN_TIMEOUT;
-    while Records::fetch(&session.master()).await?.list.awaits_scan {
+    while Records::fetch(master).await?.list.awaits_scan {
         if Instant::now() > deadline {
             print::note(format_args!("warning: {UNSCANNED}"));
             return Ok(false);
@@ -157,7 +157,7 @@ async fn await_scan(session: &CommandSession<'_>) -> anyhow::Result<bool> {
 pub(super) fn run_for_missing(flags: &Flags, request: &Request<'_>) -> CommandResult {
     let as_json = flags.json()?;
     // The next session then knows all that the target has.
-    let is_scanned = with_session(flags, async |session| await_scan(session).await)?;
+    let is_scanned = with_session(flags, async |session| await_scan(&session.master()).await)?;
 
     let restored = with_session(flags, async |session| {
         let names = Box::pin(find_missing(session, request.volume)).await?;

@@ -26,7 +26,7 @@ use wire::query::encode;
 use super::directories::{self, Attachment, Earlier};
 use super::from_backup::{self, Request};
 use super::lookup::{text_of, to_argument};
-use super::session::CommandSession;
+use super::session::{CommandSession, confirm};
 use super::{change_trash, find, is_live_named, volume_argument, volume_of};
 use crate::app::app_of;
 
@@ -42,7 +42,8 @@ model::flags! {
         missing: bool,
         /// Also restore the other named volumes that were backed up at the same moment. Their apps stop once for all.
         whole_set: bool,
-        /// Replace the data by that of a backup without asking, or copy a directory of Mesos again.
+        /// Replace the data by that of a backup without asking, restore a volume beside another copy, or copy a directory
+        /// of Mesos again.
         yes: bool,
         connection: connection::ConnectionFlags,
     }
@@ -85,16 +86,16 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         return Err(usage("--whole_set restores volumes in place; leave out --as"));
     }
 
+    let is_confirmed = restore_flags.yes.get()?;
     let is_from_backup = is_for_missing || takes_set || backup.or(to).or(copy).is_some();
     if is_from_backup {
         let volume = volume_of(matches);
         let backup = backup.unwrap_or("latest");
-        let is_confirmed = restore_flags.yes.get()?;
         let run = if is_for_missing { from_backup::run_for_missing } else { from_backup::run };
         return run(flags, &Request { volume, backup, to, copy, app, instance, is_confirmed, takes_set });
     }
 
-    let earlier = if restore_flags.yes.get()? { Earlier::Replace } else { Earlier::Keep };
+    let earlier = if is_confirmed { Earlier::Replace } else { Earlier::Keep };
     let mut is_changed = true;
     let volume = with_master(flags, async |master| {
         let volumes = fetch_all(&master, &marathon).await?;
@@ -116,8 +117,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 is_changed = Box::pin(attachment.run(&volumes, &selected)).await?;
             }
             _ if volume.kind == Kind::Named => {
-                restore_named(&master, volume, volume_of(matches), app.as_ref()).await?;
-                note_other_copies(&volumes, volume);
+                check_restorable(volume, volume_of(matches), app.as_ref())?;
+                confirm_beside_copies(&volumes, volume, is_confirmed)?;
+                restore_named(&master, volume).await?;
             }
             Some(app) => {
                 for other in &volumes {
@@ -150,13 +152,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     finish(print::result(as_json, &json!({"restored": volume}), &visible(&text)))
 }
 
-/// Takes a named volume out of the trash. `target` is the name or ID that the user gave.
-async fn restore_named(
-    master: &Master,
-    volume: &Volume,
-    target: &str,
-    app: Option<&PathId>,
-) -> anyhow::Result<()> {
+/// Refuses a named volume that can't be taken out of the trash. `target` is the name or ID that the user gave.
+fn check_restorable(volume: &Volume, target: &str, app: Option<&PathId>) -> anyhow::Result<()> {
     let name = visible(&volume.volume);
     ensure!(
         volume.state == VolumeState::Trashed,
@@ -170,7 +167,11 @@ async fn restore_named(
         visible(&volume.id)
     );
     ensure!(app.is_none(), "{name} is a named volume, which belongs to no app; omit the app");
+    Ok(())
+}
 
+/// Takes a named volume out of the trash.
+async fn restore_named(master: &Master, volume: &Volume) -> anyhow::Result<()> {
     let agent = master.agent(&volume.agent_id).await?;
     change_trash(&agent, &format!("action=restore&id={}", encode(&volume.id))).await?;
     stack::read::named_volumes::await_report(master, &volume.agent_id, &volume.volume, true).await?;
@@ -194,19 +195,21 @@ fn is_deleted_named(volume: &Volume) -> bool {
     volume.kind == Kind::Named && volume.state == VolumeState::Trashed && !volume.is_kept
 }
 
-/// Warns about copies of a restored named volume on other agents.
-/// A deployment after the deletion may have created an empty volume on another agent, where its workloads stay.
-fn note_other_copies(volumes: &[Volume], restored: &Volume) {
+/// Asks for confirmation if the volume has a copy on another agent. A deployment after the deletion may have created an
+/// empty one there, where its workloads would stay.
+fn confirm_beside_copies(volumes: &[Volume], restored: &Volume, is_confirmed: bool) -> anyhow::Result<()> {
     let is_other = |volume: &&Volume| {
         is_live_named(volume) && volume.volume == restored.volume && volume.agent_id != restored.agent_id
     };
-    for Volume { volume, host, .. } in volumes.iter().filter(is_other) {
-        print::note(visible(&format!(
-            "tepui: warning: workloads keep using the other copy of {volume}, on {host}, which may have newer data. \
-             `tepui volume export {volume}@HOST FILE` saves either one. To switch, stop the workloads, run `tepui volume \
-             delete {volume}@{host}`, move their other volumes to this agent, and start them again"
-        )));
-    }
+    let Some(Volume { volume, host, .. }) = volumes.iter().find(is_other) else { return Ok(()) };
+
+    let consequence = format!(
+        "Workloads would keep using the other copy of {volume}, on {host}, which may have newer data. To switch, stop \
+         them, run `tepui volume delete {volume}@{host}` and `tepui volume restore {}`, and move their other volumes to \
+         {}. With both copies, `tepui volume export {volume}@HOST FILE` saves either one.",
+        restored.id, restored.host
+    );
+    confirm(&consequence, is_confirmed)
 }
 
 fn warn_unsealed(error: &anyhow::Error) {

@@ -92,6 +92,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             is_from_stack: false,
         };
 
+        ensure!(
+            !sets_schedule || session.backups.target.is_some(),
+            "{NO_TARGET}; set the schedule after that"
+        );
+
         unneeded.remove(path.as_str());
         if is_unneeded {
             session.require_current_master()?;
@@ -115,9 +120,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             let mut places = volumes
                 .iter()
                 .flat_map(|volume| [volume.app.as_ref().unwrap_or(&volume.volume), &volume.role]);
-            if session.backups.target.is_none() {
-                print::note(format_args!("warning: {NO_TARGET}"));
-            } else if !places.any(|place| path.covers(&Path::of(place))) {
+            if !places.any(|place| path.covers(&Path::of(place))) {
                 print::note(format_args!("warning: {path} has no volumes yet"));
             }
         }
