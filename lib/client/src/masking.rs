@@ -108,16 +108,6 @@ impl Passwords {
         Passwords(found)
     }
 
-    /// Adds the old and the new value of a change to a variable.
-    pub fn add_change(&mut self, change: &FieldChange) {
-        let variable = change.field.strip_prefix("env.");
-        if let Some(name) = variable.or_else(|| Some(change.field.split_once("environment.")?.1)) {
-            for value in [&change.old, &change.new].into_iter().filter_map(Value::as_str) {
-                self.add(name, value);
-            }
-        }
-    }
-
     /// Whether any string in the value, at any depth, contains one of the passwords.
     fn is_in(&self, value: &Value) -> bool {
         match value {
@@ -209,10 +199,9 @@ mod tests {
     }
 
     #[test]
-    fn changes_lose_current_and_earlier_passwords() {
+    fn changes_lose_their_passwords() {
         let change = |field: &str, old: Value, new: Value| FieldChange { field: field.to_owned(), old, new };
-        let mut passwords = Passwords::default();
-        passwords.add_change(&change("env.PASS", json!("hunter1"), json!("hunter2")));
+        let passwords = Passwords::of(&json!({"env": {"PASS": "hunter1"}}));
         for (field, values, expected) in [
             ("env.PASS", json!([null, "x"]), json!([null, MASK])),
             ("cmd", json!(["db -a hunter1", "db"]), json!([MASK, MASK])),

@@ -17,10 +17,10 @@ pub struct Labels {
 }
 
 impl Labels {
-    /// `passwords` is none for a user who may see them.
-    pub fn new(mut labels: Vec<(String, String)>, passwords: Option<&Passwords>) -> Labels {
-        if let Some(passwords) = passwords {
-            labels.iter_mut().for_each(|(_, value)| passwords.mask_text(value));
+    /// With `is_masked`, values that look like passwords are hidden. The APIs mask only variables and commands.
+    pub fn new(mut labels: Vec<(String, String)>, is_masked: bool) -> Labels {
+        if is_masked {
+            labels.iter_mut().for_each(|(_, value)| Passwords::default().mask_text(value));
         }
         let (internal, custom) = labels.into_iter().partition(|(name, _)| is_internal(name));
         Labels { custom, internal }

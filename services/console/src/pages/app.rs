@@ -72,8 +72,8 @@ pub struct AppPage {
     problems: Vec<Prose>,
     names: InstanceNames,
     services: ServiceNames,
-    /// The passwords to mask; none if the user may see them.
-    passwords: Option<Passwords>,
+    /// Whether labels that look like passwords are hidden.
+    is_masked: bool,
     now: f64,
 }
 
@@ -175,7 +175,11 @@ async fn read(request: &PageRequest, id: &str) -> Result<AppData, RequestError> 
 impl AppPage {
     pub fn new(frame: Frame, mut data: AppData, now: f64) -> AppPage {
         let is_masked = !frame.roles.may_see_passwords(&data.app.id);
-        let passwords = is_masked.then(|| mask_versions(&data.app.json, &mut data.versions));
+        if is_masked {
+            for change in data.versions.changes.iter_mut().flat_map(|version| &mut version.changes) {
+                Passwords::default().mask_change(change);
+            }
+        }
 
         let Apps { framework_id, apps, problem, details, .. } = data.overview;
         let details = details.unwrap_or_default();
@@ -206,7 +210,7 @@ impl AppPage {
             usage: Usage::default(),
             requests: Requests::default(),
             problems: Vec::new(),
-            passwords,
+            is_masked,
             now,
         }
     }
@@ -283,21 +287,14 @@ impl AppPage {
         }
     }
 
-    /// The app's properties as labels and values, with passwords in its command masked.
+    /// The app's properties as labels and values.
     fn facts(&self) -> Vec<(String, String)> {
-        let mut facts = facts(&self.app, &self.digests);
-        if let Some(passwords) = &self.passwords {
-            facts
-                .iter_mut()
-                .filter(|(name, _)| name == "Command")
-                .for_each(|(_, text)| passwords.mask_text(text));
-        }
-        facts
+        facts(&self.app, &self.digests)
     }
 
     fn labels(&self) -> Labels {
         let labels = self.app.labels.iter().map(|(name, value)| (name.clone(), readable::text(value)));
-        Labels::new(labels.collect(), self.passwords.as_ref())
+        Labels::new(labels.collect(), self.is_masked)
     }
 
     /// The named volumes, each with its mount.
@@ -305,22 +302,6 @@ impl AppPage {
         let volumes = self.app.container.volumes.items().iter();
         volumes.filter_map(|volume| Some((volume.external_name()?, volume))).collect()
     }
-}
-
-/// Masks the changes of all versions. Returns the current and the earlier passwords.
-fn mask_versions(definition: &Value, versions: &mut VersionHistory) -> Passwords {
-    let mut passwords = Passwords::of(definition);
-    versions
-        .changes
-        .iter()
-        .flat_map(|version| &version.changes)
-        .for_each(|change| passwords.add_change(change));
-    versions
-        .changes
-        .iter_mut()
-        .flat_map(|version| &mut version.changes)
-        .for_each(|change| passwords.mask_change(change));
-    passwords
 }
 
 /// The changes of a version. Those of tepui's own labels mostly follow from others, and are listed only without any.

@@ -6,7 +6,6 @@ use askama::Template;
 use axum::extract::Path;
 use axum::response::Response;
 use client::delegated::RequestError;
-use client::masking::Passwords;
 use client::{ExecutorUsage, Statistics};
 use http::StatusCode;
 use model::overview::Task;
@@ -237,7 +236,7 @@ impl TaskPage {
         let labels = self.task.details.iter().flat_map(|details| &details.labels);
         let labels = labels.map(|label| (label.name.clone(), label.value.clone().unwrap_or_default()));
         let is_masked = !self.frame.roles.may_see_passwords(access_path(&self.task).unwrap_or("/"));
-        Labels::new(labels.collect(), is_masked.then(Passwords::default).as_ref())
+        Labels::new(labels.collect(), is_masked)
     }
 }
 
