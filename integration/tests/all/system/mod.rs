@@ -11,6 +11,7 @@ mod invited_viewer;
 mod many_tasks;
 mod neighbours;
 mod network_separation;
+mod ordinary_month;
 mod revocation;
 mod rolling_upgrade;
 mod server_image_sharing;
