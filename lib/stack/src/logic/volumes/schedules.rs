@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use compose::stack::Stack;
+use compose::stack::{Stack, Volume};
 use model::time::format_duration;
 use model::volumes::backups::{BackupOverview, Schedule};
 
 use crate::logic::planner::findings::Findings;
+use crate::logic::planner::losses::LossKind;
 
 #[derive(Debug)]
 pub struct ScheduleChange {
@@ -30,14 +31,24 @@ pub fn plan(
         return Vec::new();
     };
     if overview.target.is_none() {
-        findings.warnings.extend(first_location.map(|at| at.problem(NO_TARGET.to_owned())));
+        report_missing_target(stack, overview, findings);
     }
+
     let changes = stack.volumes.values().map(|volume| ScheduleChange {
         path: volume.path.clone(),
         old: overview.schedules.get(&volume.path).copied(),
         new: volume.backup,
     });
     changes.filter(|change| change.old.filter(|old| old.is_from_stack) != change.new).collect()
+}
+
+/// A new schedule would back up nothing. For those that exist, `tepui status` reports that.
+fn report_missing_target(stack: &Stack, overview: &BackupOverview, findings: &mut Findings) {
+    let is_new = |volume: &&Volume| volume.backup.is_some() && !overview.schedules.contains_key(&volume.path);
+    if let Some(volume) = stack.volumes.values().find(is_new) {
+        let why = format!("x-tepui-backup has no effect: {NO_TARGET}");
+        findings.add_loss(LossKind::Ignored, "x-tepui-backup", volume.location.problem(why));
+    }
 }
 
 fn summarize(schedule: Schedule) -> String {
@@ -62,9 +73,30 @@ pub const NO_TARGET: &str = "no volume is backed up until an admin runs `tepui v
 #[cfg(test)]
 mod tests {
     use compose::Location;
-    use compose::stack::Volume;
 
     use super::*;
+
+    #[test]
+    fn only_a_new_schedule_needs_a_target() {
+        let schedule = Schedule::default();
+        let volume = Volume {
+            path: "/a".to_owned(),
+            backup: Some(schedule),
+            external: false,
+            location: Location::default(),
+        };
+        let stack = Stack { volumes: [("/a".to_owned(), volume)].into(), ..Stack::default() };
+        let losses = |overview: &BackupOverview| {
+            let mut findings = Findings::default();
+            plan(&stack, Some(overview), &mut findings);
+            findings.losses.len()
+        };
+
+        let mut overview = BackupOverview::default();
+        assert_eq!(losses(&overview), 1);
+        overview.schedules.insert("/a".to_owned(), schedule);
+        assert_eq!(losses(&overview), 0);
+    }
 
     #[test]
     fn only_schedules_from_the_files_are_removed() {
