@@ -54,6 +54,8 @@ fn teams_manage_their_own_members_jobs_and_secrets() {
         let output = user.try_run(command);
         assert!(output.code != 0 && output.stderr.contains(refusal), "{command}: {}", output.stderr);
     }
+    let unchecked = site.api(&server, "/mesos/secrets/pw").with("--request", "PUT").with("--data", "key");
+    assert_eq!(unchecked.send().status, 409);
     user.run("echo old | tepui secret set /license && echo new | tepui secret set /license");
 
     user.run("tepui job delete report --context=anna && tepui job show report --context=ben");
