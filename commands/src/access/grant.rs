@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use clap::{ArgMatches, Command};
 use command_line::flags::{FlagSet, Flags};
-use command_line::invocation::{CommandResult, usage};
+use command_line::invocation::{CommandResult, block_on, failed, usage};
 use command_line::{connection, print};
 use sdk::http::HttpRequest;
 use security::access::{AccessChange, AccessRecord, Change, Grant, Who};
 use serde_json::json;
 
+use super::job_guard::JobGuard;
 use super::{
     ForceFlag, apply, parsed, path_argument, path_of, report_policy, role_argument, send, sso_groups,
     who_argument,
@@ -74,6 +75,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             )));
         }
         send(flags, &client::json_request("/access", &json!(AccessChange::Unrestricted { path })))?;
+    } else {
+        let jobs = JobGuard::new(flags)?;
+        block_on(async { jobs.check(&old_grants, &grant).await.map_err(failed) })?;
     }
 
     let warning = mistyped_holder(&old_grants, &grant.who);

@@ -2,6 +2,7 @@
 
 mod check;
 mod grant;
+pub(crate) mod job_guard;
 mod list;
 mod revoke;
 pub(crate) mod sso_groups;

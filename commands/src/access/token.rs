@@ -6,11 +6,12 @@ use clap::{Arg, ArgMatches, Command};
 use client::new_tokens::{User, ci_token_request, demotion_warning};
 use client::{NewToken, view};
 use command_line::flags::{FlagSet, Flags};
-use command_line::invocation::{CommandResult, failed, finish};
+use command_line::invocation::{CommandResult, block_on, failed, finish};
 use command_line::{connection, print};
 use sdk::http::HttpRequest;
 use security::access::{Grant, Role, Who};
 
+use super::job_guard::JobGuard;
 use super::{parsed, path_argument, path_of, report_policy, role_argument, send};
 use crate::token::api::note_if_shortened;
 use crate::volume::confirm;
@@ -57,8 +58,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         confirm(&warning, token_flags.yes.get()?).map_err(failed)?;
     }
 
-    let answer = send(flags, &ci_token_request(&name.to_string(), role, &path, valid))?;
-    report_policy(flags, &old_grants, &Grant { who: name, role, path })?;
+    let grant = Grant { who: name, role, path };
+    let jobs = JobGuard::new(flags)?;
+    block_on(async { jobs.check(&old_grants, &grant).await.map_err(failed) })?;
+
+    let answer = send(flags, &ci_token_request(&user.name, role, &user.path, valid))?;
+    report_policy(flags, &old_grants, &grant)?;
     note_if_shortened(&answer, valid);
     finish(print::result(as_json, &answer, &view::<NewToken>(&answer).token))
 }

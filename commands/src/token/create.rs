@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 
 use super::api::{JOIN_TOKENS, TokenApi, TokenApiFlags, note_if_shortened};
 use super::holder::{review, review_invitee};
+use crate::access::job_guard::JobGuard;
 use crate::volume::confirm;
 
 model::flags! {
@@ -85,11 +86,13 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let is_confirmed = create_flags.yes.get()?;
     let api = ClusterApi::connect(flags)?;
+    let jobs = JobGuard::new(flags)?;
 
     block_on(async {
         if let Some(user) = &mut request.user {
             let has_roles = Box::pin(review_invitee(
                 &TokenApi::of_masters(api.masters()),
+                &jobs,
                 user,
                 create_flags.path.is_given(),
                 is_confirmed,
@@ -193,9 +196,13 @@ fn create_for_ci(
     let is_confirmed = create_flags.yes.get()?;
 
     let api = TokenApi::connect(flags)?;
+    let jobs = JobGuard::new(flags)?;
     run_async(async {
         let record =
             Box::pin(review(&api, &mut user, create_flags.path.is_given(), api.cluster.is_some())).await;
+        if let Some((record, grant)) = record.as_ref().zip(user.invitation(Default::default()).grant()) {
+            jobs.check(record, &grant).await?;
+        }
         if let Some(warning) = record.and_then(|record| demotion_warning(&record, &user)) {
             confirm(&warning, is_confirmed)?;
         }

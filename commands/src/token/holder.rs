@@ -9,6 +9,7 @@ use security::access::{AccessRecord, Path, Role};
 use stack::progress::warn_if_unknown;
 
 use super::api::TokenApi;
+use crate::access::job_guard::JobGuard;
 use crate::volume::confirm;
 
 /// Completes and checks a holder, and returns the grants. It changes nothing without a master; the
@@ -45,12 +46,17 @@ pub(super) async fn review(
 /// Like [`review`], for an invitation. Returns whether its name has roles.
 pub(super) async fn review_invitee(
     api: &TokenApi,
+    jobs: &JobGuard,
     user: &mut User,
     has_path: bool,
     is_confirmed: bool,
 ) -> anyhow::Result<bool> {
     // Only `tepui server` has invitations.
     let Some(record) = review(api, user, has_path, true).await else { return Ok(false) };
+    if let Some(grant) = user.invitation(Default::default()).grant() {
+        jobs.check(&record, &grant).await?;
+    }
+
     let Some(roles) = record.roles_by_name().remove(&user.name) else { return Ok(false) };
 
     if !user.is_default_role
