@@ -120,9 +120,11 @@ pub(super) fn port_labels(launch: &Launch) -> Vec<(String, String)> {
     let port_lists =
         [(INTERNAL_PORTS_LABEL, internal), (FIREWALLED_PORTS_LABEL, firewalled), (LOCAL_PORTS_LABEL, local)]
             .into_iter();
-    // An empty list tells the gateway that the restricted ports have fixed numbers.
+    // An empty list tells the gateway that no port behind a restricted route is open by accident.
     port_lists
-        .filter(|(key, ports)| !ports.is_empty() || (*key == INTERNAL_PORTS_LABEL && !restricted.is_empty()))
+        .filter(|(key, ports)| {
+            !ports.is_empty() || (*key == INTERNAL_PORTS_LABEL && spec.has_restricted_route())
+        })
         .map(|(key, ports)| (key.to_owned(), ports.join(",")))
         .collect()
 }

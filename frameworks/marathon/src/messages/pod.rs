@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 
+use model::endpoints::INTERNAL_PORTS_LABEL;
 use model::resources::Resource;
 use model::{Milli, Resources};
 use scheduling::LaunchInfo;
@@ -12,7 +13,7 @@ use wire::v1;
 use wire::v1::container_info::Type;
 use wire::v1::volume::{Source, source};
 
-use super::container::networks;
+use super::container::{networks, port_labels};
 use super::environment::{Port, container_variables, ports};
 use super::task::{definition_label, discovery, health_check, routed_labels};
 use crate::logic::Launch;
@@ -51,7 +52,7 @@ pub(super) fn task_group(launch: &Launch, pod: &Pod) -> LaunchInfo {
     });
 
     let mut executor_labels = spec.labels.clone();
-    executor_labels.extend(super::container::port_labels(launch));
+    executor_labels.extend(port_labels(launch));
     let executor = v1::ExecutorInfo {
         r#type: Some(v1::executor_info::Type::Default.into()),
         executor_id: v1::ExecutorId { value: id.executor_id() },
@@ -120,6 +121,8 @@ fn describe(
             .into_iter()
             .chain(launch.volume_label.clone())
             .chain([definition_label(launch)])
+            // For the gateway, which doesn't see the executor's labels.
+            .chain(port_labels(launch).into_iter().filter(|(key, _)| key == INTERNAL_PORTS_LABEL))
             .collect(),
         health_check: check.map(|(_, check)| health_check(check, ports)),
         discovery: Some(discovery(launch, ports.get(port_indexes).unwrap_or_default())),

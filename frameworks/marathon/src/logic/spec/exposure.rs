@@ -125,6 +125,11 @@ impl Spec {
         &restricted - &self.default_route_ports()
     }
 
+    /// Whether any route has a password or an allow list.
+    pub(crate) fn has_restricted_route(&self) -> bool {
+        self.named_tasks().iter().any(|task| labels::read(&task.labels, "*").controls_access())
+    }
+
     /// The indexes of the ports to which default routes lead.
     pub(crate) fn default_route_ports(&self) -> BTreeSet<usize> {
         let mut indexes = BTreeSet::new();

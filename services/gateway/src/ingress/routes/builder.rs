@@ -19,7 +19,7 @@ use serving::problems::{Problem, ProblemKind, ProblemList};
 
 use super::claims::{AppClaims, Claim, Claimant, Claims, Place};
 use super::holds::{Labels, RouteHold, Wanted, created, service_path, stop_command};
-use super::ports::{fixed_address, port_index};
+use super::ports::{find_bypass, fixed_address, port_index};
 use super::seniority::{self, Seniorities};
 use super::{RoutingTable, Workload};
 use crate::ingress::instances::Instance;
@@ -479,8 +479,9 @@ impl App {
         for (version_index, version) in self.versions.iter().enumerate() {
             let version_tasks: Tasks<'_> =
                 tasks.iter().filter(|(_, task)| task.labels == version.labels).copied().collect();
-            if !version_tasks.is_empty() {
+            if let Some((_, task)) = version_tasks.first() {
                 problems.extend_from_slice(&version.problems);
+                problems.extend(find_bypass(task, &version.exposures, &self.workload));
             }
 
             let mut instances_of = |port: &PortChoice| -> Vec<Arc<Instance>> {

@@ -1,10 +1,13 @@
-//! Finds the port of a task that a route leads to.
+//! Finds the port of a task that a route leads to, and other ways to that port.
 
 use std::net::SocketAddr;
 
 use discovery::{Directory, DiscoveryPort, Task};
+use model::endpoints::INTERNAL_PORTS_LABEL;
+use serving::problems::{Problem, ProblemKind};
 
-use crate::ingress::labels::{PortChoice, TaskPort};
+use super::Workload;
+use crate::ingress::labels::{Exposures, PortChoice, TaskPort, TaskPorts};
 
 /// Traefik: on the host's network, the port in the label is used as it is. It need not be allocated to the task: a
 /// policy that allows this network lets the task reach all ports of the host anyway.
@@ -27,14 +30,41 @@ pub(super) fn port_index(task: &Task, port: &PortChoice) -> Option<usize> {
             PortChoice::Name(_) | PortChoice::None => None,
         };
     }
-    let positions = first_protocols(ports);
-    let defined = positions.iter().map(|position| &ports[*position]).map(|port| TaskPort {
+    let position = port.position(&defined_ports(ports))?;
+    Some(first_protocols(ports)[position])
+}
+
+/// The problem of a task of Marathon whose restrictions clients can get around at another port.
+pub(super) fn find_bypass(task: &Task, routes: &Exposures, app: &Workload) -> Option<Problem> {
+    if app.path.is_none() || !routes.controls_access() {
+        return None;
+    }
+
+    let ports = defined_ports(&task.discovery.as_ref()?.ports);
+    let ports = TaskPorts { ports, is_on_host_network: task.requests_host_network };
+    if let Some(port) = routes.bypassing_service_ports(&ports).first() {
+        let cause = format!("its service port {port} skips the password or allow list of its route");
+        let remedy = "remove HAPROXY_GROUP to close the port, or name it in HAPROXY_0_PORT to keep it open";
+        return Some(app.problem(ProblemKind::PortUnprotected, cause, remedy));
+    }
+
+    let is_open =
+        !task.labels.contains_key(INTERNAL_PORTS_LABEL) && !routes.restricted_ports(&ports).is_empty();
+    let cause =
+        "it was started before an upgrade, so its host port may skip the password or allow list of its route";
+    let remedy =
+        "restart it; if an outside balancer needs the port, first give the agents --internal_port_clients";
+    is_open.then(|| app.problem(ProblemKind::PortUnprotected, cause, remedy))
+}
+
+/// The ports of a task as its definition has them.
+fn defined_ports(ports: &[DiscoveryPort]) -> Vec<TaskPort<'_>> {
+    let defined = first_protocols(ports).into_iter().map(|position| &ports[position]).map(|port| TaskPort {
         name: &port.name,
         number: port.number,
         container: port.labels.get("container-port").and_then(|number| number.parse().ok()),
     });
-    let position = port.position(&defined.collect::<Vec<_>>())?;
-    Some(positions[position])
+    defined.collect()
 }
 
 /// Positions of the ports in the app's definition. A port with both TCP and UDP is listed twice, and counts

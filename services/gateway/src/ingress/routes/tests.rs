@@ -404,3 +404,29 @@ fn deleted_route_for_all_hosts_gives_way_to_a_new_default_route() {
     cluster.add("new", task("new", 31_002, &[("tepui.default_route.80", "0")]));
     assert!(cluster.route(false, "free.example/").is_none() && cluster.table.defaults.contains_key(&80));
 }
+
+#[test]
+fn ports_that_skip_a_restriction_stay_open_and_are_reported() {
+    let office = [
+        (security::access::PATH_LABEL, "/wiki"),
+        ("traefik.http.routers.wiki.rule", "Host(`wiki.example`)"),
+        ("traefik.http.routers.wiki.middlewares", "office"),
+        ("traefik.http.middlewares.office.ipallowlist.sourcerange", "10.0.0.0/24"),
+    ];
+    let internal = (model::endpoints::INTERNAL_PORTS_LABEL, "1000");
+    let cases = [
+        (&[][..], 0, "before an upgrade"),
+        (&[internal, ("TEPUI_SERVICE_PORTS", "10001,0")], 1, "service port 10001"),
+        (&[internal, ("TEPUI_SERVICE_PORTS", "0,10001")], 1, ""),
+        (&[internal, ("HAPROXY_0_PORT", "10001")], 1, ""),
+    ];
+    for (labels, open_ports, expected) in cases {
+        let mut cluster = Cluster::new();
+        cluster.builder.allowed_ports = Ranges::one(10_001, 10_001);
+        cluster.add("1", task("wiki", 1000, &[&office[..], labels].concat()));
+
+        let problems: String = cluster.builder.problems.iter().map(ToString::to_string).collect();
+        assert!(problems.contains(expected) && problems.is_empty() == expected.is_empty(), "{problems}");
+        assert_eq!(cluster.table.tcp.len(), open_ports, "{labels:?}");
+    }
+}
