@@ -24,6 +24,8 @@ pub enum LossKind {
     Share,
     /// A service would get an empty volume in place of one with data. The subject is its name.
     Volume,
+    /// Services would be cut off from the hosts' own network. The subject is their subnet.
+    Subnet,
     /// A setting that a service can't safely do without would have no effect. The subject is its key.
     Ignored,
     /// A service would start without the files of a path. The subject is that path.
@@ -34,13 +36,14 @@ pub enum LossKind {
     Secret,
 }
 
-const KINDS: [(LossKind, &str); 10] = [
+const KINDS: [(LossKind, &str); 11] = [
     (LossKind::Host, "host"),
     (LossKind::Port, "port"),
     (LossKind::Unset, "unset"),
     (LossKind::Open, "open"),
     (LossKind::Share, "share"),
     (LossKind::Volume, "volume"),
+    (LossKind::Subnet, "subnet"),
     (LossKind::Ignored, "ignored"),
     (LossKind::Data, "data"),
     (LossKind::Overlap, "overlap"),

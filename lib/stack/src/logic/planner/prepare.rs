@@ -423,6 +423,7 @@ fn choose_addresses(
         subnets.reserved =
             records.iter().flat_map(|record| addresses::subnets(&record.settings.addresses)).collect();
     }
+    subnet::check_declared(facts, stack, findings)?;
     networks::complete(stack, snapshot, subnets, source.is_compose(), findings);
     addresses::assign(stack, snapshot, remembered, findings);
     Ok(addresses::remember(stack, snapshot))
