@@ -169,3 +169,11 @@ fn unresolved_tag_gets_the_digest_of_the_first_instance() {
     assert!(scheduler.stored.specs.values().all(|spec| spec.pins.images["web"] == info("first")));
     assert_eq!(next_image(&mut scheduler), "web:latest@first");
 }
+
+#[test]
+fn launch_of_a_digest_does_not_ask_the_registry() {
+    let mut scheduler = Scheduler::new();
+    scheduler.put("/web", image(&format!("web@sha256:{}", "a".repeat(64)), true));
+    let container = marathon::messages::task_info(&scheduler.run_all()[0]).container.unwrap();
+    assert!(!container.docker.unwrap().force_pull_image());
+}

@@ -82,7 +82,8 @@ impl Spec {
     /// stored even if the registry has deleted it.
     pub(crate) fn launched_image(&self, name: &str, force: bool) -> (String, bool) {
         let pinned = self.pins.images.get(name).map(|image| image.pin(name)).filter(|pinned| pinned != name);
-        pinned.map_or_else(|| (name.to_owned(), force), |pinned| (pinned, false))
+        let may_move = is_tag(name) || is_local(name);
+        pinned.map_or_else(|| (name.to_owned(), force && may_move), |pinned| (pinned, false))
     }
 
     /// Whether a tag should have a digest, but couldn't be resolved so far.
