@@ -205,7 +205,7 @@ impl State {
         if limit.roll_back && self.is_compose_service(failed) {
             return self.roll_back_service(now, failed, reason, out);
         }
-        // New apps have no earlier goal. They stay, with their last failures.
+        // A deployment of only new apps has nothing to return to. They stay, with their last failures.
         let mut apps = self.deployments.get(&id).into_iter().flat_map(|deployment| deployment.apps.iter());
         let can_roll_back = limit.roll_back && apps.any(|app| self.has_earlier_goal(app));
         if !can_roll_back || self.roll_back(now, id, Author::automatic(), reason, out).is_err() {
