@@ -161,7 +161,7 @@ impl Launches {
     ) {
         match action {
             SchedulerAction::Kill { task, .. } => {
-                let row = master.tasks.get(&TaskKey::new(framework, task.clone()));
+                let row = master.tasks.find(&TaskKey::new(framework, task.clone()));
                 let launch = row.filter(|row| row.kill.is_some()).and_then(|row| row.launch);
                 let launch = launch.map(|launch| ContainerId::new(launch.to_string()));
                 if let Some(launched) = launch.and_then(|launch| self.rows.get_mut(&launch)) {

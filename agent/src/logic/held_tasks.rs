@@ -68,7 +68,10 @@ impl State {
         let Some(executor) = self.executor(run).cloned() else { return false };
         let is_held = self.undelivered(&executor).any(|(key, task)| {
             let needed = needed(&executor, task);
-            self.awaits_operations(&key) || self.lacks(&key, &needed) || self.is_in_use(&needed, &key)
+            self.awaits_operations(&key)
+                || self.lacks(&key, &needed)
+                || self.is_in_use(&needed, &key)
+                || self.awaits_writer(task)
         });
         if is_held {
             self.held.runs.insert(executor.run.clone());

@@ -46,6 +46,7 @@ mod tables;
 mod tasks;
 pub mod updates;
 mod view;
+mod writers;
 
 #[cfg(test)]
 mod tests;

@@ -297,7 +297,7 @@ impl Change {
 
             if let Some(failure) = app.failure_since(&self.version) {
                 let text = if failure.is_pull() {
-                    format!("the pull failed on {}: {}", failure.host, failure.message)
+                    format!("a new instance can't start on {}: {}", failure.host, failure.message)
                 } else {
                     format!("an instance failed: {failure}")
                 };

@@ -8,7 +8,7 @@ use serde_json::json;
 
 #[test]
 #[ignore = "needs root"]
-fn an_update_in_place_pulls_first_and_a_misspelt_tag_kills_nothing() {
+fn an_update_in_place_pulls_first_and_a_misspelt_tag_or_profile_kills_nothing() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
     let proxy = Proxy::to(registry.address());
@@ -34,10 +34,20 @@ fn an_update_in_place_pulls_first_and_a_misspelt_tag_kills_nothing() {
     };
 
     let refused = update(&old.replace(":latest", ":lastet")).wait().expect(1).stderr;
-    for words in ["no agent can pull its image", ":lastet", "1 instance runs on as before"] {
+    for words in ["its new instances can't start", ":lastet", "1 instance runs on as before"] {
         assert!(refused.contains(words), "{refused}");
     }
     assert_old_runs();
+
+    let seccomp = json!({"seccomp": {"profileName": "absent.json"}});
+    let container = json!({"type": "MESOS", "docker": {"image": old}, "linuxInfo": seccomp});
+    marathon.send("PUT", "/v2/apps/web?force=true", &json!({"container": container})).expect(200);
+    eventually("the agent's refusal is shown", || {
+        let explained = cluster.tepui(&["app", "explain", "web", &address]).wait().expect(0).stdout;
+        explained.contains("can't be launched").then_some(())
+    });
+    assert_old_runs();
+    marathon.send("PUT", "/v2/apps/web?force=true", &app).expect(200);
 
     proxy.stall();
     let updating = update(&new);

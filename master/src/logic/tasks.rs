@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use model::services::label;
 use model::{AgentId, Resources, TaskState};
+use security::access::PATH_LABEL;
 use wire::link;
 use wire::v1;
 
@@ -178,6 +180,12 @@ pub(super) fn acknowledge(state: &mut State, key: TaskKey, agent: &AgentId, uuid
 pub(super) fn kill(state: &mut State, key: TaskKey, agent: Option<AgentId>, grace: Option<Duration>) {
     let Some(row) = state.tasks.get(&key) else {
         endpoints::withhold_unreachable(state, &key);
+        // Mesos drops the request. That for an app or a job is kept, so that it reaches the agent ahead of the launch of
+        // another workload on the same data.
+        let unreachable = state.tasks.unreachable().get(&key);
+        if unreachable.is_some_and(|task| label(task.info.labels.as_ref(), PATH_LABEL).is_some()) {
+            state.tasks.kill_on_return(&key, KillRequest { grace });
+        }
         // Mesos: responds as to RECONCILE of this task.
         return reconcile::explicit(state, &key.framework, &[(key.id, agent)]);
     };

@@ -243,7 +243,11 @@ impl Simulation {
         {
             errors.push(format!("{id:?} runs, but is stored as lost"));
         }
-        let is_used = |(app, _): &(PathId, _)| self.store.apps.contains_key(app);
+        let is_used = |(app, config): &(PathId, _)| {
+            let mut instances = self.store.instances.iter();
+            self.store.apps.contains_key(app)
+                || instances.any(|(id, instance)| id.app == *app && instance.config == *config)
+        };
         if let Some(spec) = self.store.specs.keys().find(|spec| is_due(&spec.0) && !is_used(spec)) {
             errors.push(format!("records hold the definition {spec:?} of an app that is gone"));
         }

@@ -9,8 +9,8 @@
 //! `mutations` removes one protection at a time; then some seed must break an invariant. `resident` adds
 //! persistent volumes and drained agents to some simulations, `images` pulls, `digests` moving tags, and `ports` updates
 //! that must open a port. `replicas` makes apps Compose services. `convergence` has the deadlines after the last fault.
-//! `restores` restores backups of the cluster, and `outages` has faults that last. `logic` has all code that depends on the
-//! types of the scheduler's events and effects.
+//! `restores` restores backups of the cluster, `outages` has faults that last, and `renames` passes data from one app to the
+//! next. `logic` has all code that depends on the types of the scheduler's events and effects.
 
 mod apps;
 mod check;
@@ -25,6 +25,7 @@ mod mutations;
 mod outages;
 mod ports;
 mod process;
+mod renames;
 mod replicas;
 mod resident;
 mod restores;

@@ -3,6 +3,7 @@
 
 use super::Simulation;
 use super::outages::Outages;
+use super::renames::Renames;
 use super::replicas::episodes::Episodes;
 use super::restores::Restores;
 use crate::framework::seeds;
@@ -16,6 +17,7 @@ const DEFAULT_SEEDS_WITH_REPLICAS: u64 = 4;
 const DEFAULT_SEEDS_WITH_EPISODES: u64 = 4;
 const DEFAULT_SEEDS_WITH_RESTORES: u64 = 6;
 const DEFAULT_SEEDS_WITH_OUTAGES: u64 = 10;
+const DEFAULT_SEEDS_WITH_RENAMES: u64 = 6;
 const DEFAULT_SEEDS_WITH_DEAD_HOST: u64 = 2;
 
 #[test]
@@ -117,6 +119,19 @@ fn daily_work_goes_on_while_a_fault_lasts() {
         "{seeds} seeds: {events} events, {operations} operations, {failovers} failovers, {holds} launches on holds"
     );
     assert!(failovers > 0 && holds > 0, "too little happened");
+}
+
+#[test]
+fn data_has_one_writer_across_renames_and_deletions() {
+    let Some([seeds, events, launches, failovers, blind]) =
+        seeds::run(DEFAULT_SEEDS_WITH_RENAMES, Renames::new)
+    else {
+        return;
+    };
+    println!(
+        "{seeds} seeds: {events} events, {launches} launches, {failovers} failovers, {blind} changes on a lost host"
+    );
+    assert!(failovers > 0 && blind > 0, "too little happened");
 }
 
 #[test]

@@ -20,3 +20,4 @@ mod stored_logs;
 mod tasks;
 mod updates;
 mod world;
+mod writers;

@@ -45,7 +45,11 @@ pub(crate) fn refusals(config: &Config, confinement: &Confinement, needs: &Needs
             .find_map(|target| policy::check_system_mount(&config, confinement, target).err()),
     );
 
-    if needs.image.is_empty() && !needs.user.is_empty() && HostUser::find(&needs.user).is_none() {
+    if config.switch_user
+        && needs.image.is_empty()
+        && !needs.user.is_empty()
+        && HostUser::find(&needs.user).is_none()
+    {
         found_refusals
             .push(final_refusal(format!("The host has no user '{}'; create it", needs.user.escape_debug())));
     }

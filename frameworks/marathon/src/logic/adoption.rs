@@ -94,6 +94,7 @@ impl State {
             is_recognized,
             replica: facts.volumes.iter().find_map(|volume| model::replicas::replica_of(volume)),
             loss: None,
+            peers: Default::default(),
         };
 
         if goal.spec.is_resident() {
@@ -112,6 +113,7 @@ impl State {
         let mut instance = InstanceState::new(now, record, spec, 0, true);
         instance.is_leaving = self.moves.is_leaving(&survivor.agent);
         instance.save(id, out);
+        self.add_writer(id, &instance);
         self.instances.insert(id.clone(), instance);
 
         // The survivor may have replaced an instance from the backup, probably on the same agent: request those statuses.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::admission::Refusal;
 use api::{DeploymentId, InstanceId, PathId, Version};
 use model::AgentId;
 use model::history::Author;
@@ -12,6 +13,7 @@ use model::listeners::Listeners;
 pub use scheduling::{Agent, InverseOffer, NetworkAddresses, Offer, Status};
 
 use super::health::CheckResponse;
+use super::launch_checks::LaunchCheck;
 use super::pulls::PullOrder;
 use super::records::StoredState;
 use super::restore::{Adoption, Creation};
@@ -47,6 +49,8 @@ pub enum CheckEvent {
     Pull(Box<PullOrder>, PullResponse),
     /// The image that an instance runs, for a tag without a digest.
     Resolved(Box<PullOrder>, Box<ImageInfo>),
+    /// Why an agent would refuse each task of a question; `None` if it can't tell.
+    Launch(Box<LaunchCheck>, Option<Vec<Vec<Refusal>>>),
 }
 
 #[derive(Clone, Debug)]

@@ -70,6 +70,7 @@ impl State {
     pub(super) fn stop(&mut self, now: Moment, id: &InstanceId, out: &mut Vec<Effect>) {
         let default_delay = self.settings.drain_delay;
         let needs_drain = self.needs_drain(id);
+        self.note_peers(id);
         let Some(instance) = self.instances.get_mut(id) else { return };
         let delay = if needs_drain { instance.drain_delay(default_delay) } else { Duration::ZERO };
         if !delay.is_zero() && instance.spec.is_balanced_service() {

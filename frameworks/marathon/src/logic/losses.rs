@@ -81,6 +81,8 @@ impl InstanceState {
     pub(super) fn note_presence(&mut self, id: &InstanceId, out: &mut Vec<Effect>) {
         if self.record.loss.take().is_some() {
             self.phase = Phase::Launching;
+            // No KILL has reached a lost agent.
+            self.last_kill = None;
             self.save(id, out);
         }
     }

@@ -27,6 +27,7 @@ mod history;
 mod instance_tasks;
 mod kill;
 mod late_pins;
+mod launch_checks;
 mod launch_delay;
 mod losses;
 mod move_pulls;
@@ -65,6 +66,7 @@ mod tasks;
 mod trial;
 mod unfit;
 pub mod view;
+mod writers;
 
 use std::sync::Arc;
 
@@ -81,6 +83,7 @@ pub use event::{
 };
 pub use health::{CheckResponse, CheckState, Health};
 pub use instance_tasks::InstanceTask;
+pub use launch_checks::LaunchCheck;
 pub use launch_delay::LaunchDelay;
 pub use losses::Loss;
 pub use named_volumes::VolumeHosts;
@@ -132,6 +135,8 @@ impl State {
             replicas: Default::default(),
             moves: Default::default(),
             pulls: Default::default(),
+            launch_checks: CowMap::new(),
+            writers: CowMap::new(),
             port_probes: CowMap::new(),
             quotas: Default::default(),
             last_offers: CowMap::new(),
@@ -214,6 +219,9 @@ impl State {
             Event::Check(CheckEvent::Pull(order, response)) => {
                 self.on_pull_response(now, &order, response, out);
             }
+            Event::Check(CheckEvent::Launch(question, refusals)) => {
+                self.on_launch_check(&question, refusals.as_deref());
+            }
             Event::Request(id, request) => {
                 let result = self.on_request(now, request, out);
                 out.push(Effect::Respond(id, result));
@@ -261,6 +269,8 @@ impl State {
             replicas: self.replicas.clone(),
             volumes: self.volumes.clone(),
             pulls: self.pulls.clone(),
+            launch_checks: self.launch_checks.clone(),
+            writers: self.writers.clone(),
             port_probes: self.port_probes.clone(),
             quotas: self.quotas.clone(),
             deployments: self.deployments.clone(),

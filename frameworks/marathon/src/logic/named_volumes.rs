@@ -62,14 +62,14 @@ impl VolumePlaces {
             && self.last_hosts.values().all(|hosts| hosts.contains(&agent.host))
     }
 
-    /// Whether a replica can run on its recorded agent now. On a full disk, a root that it reuses counts as a volume.
-    pub fn admits(&self, record: &ReplicaRecord, reuses_root: bool) -> bool {
+    /// Whether a replica can run on its recorded agent now.
+    pub fn admits(&self, record: &ReplicaRecord, accepts_full_disk: bool) -> bool {
         let Ok(placement) = &self.placement else { return false };
         let obstacle = placement.except.get(record.agent.as_str());
 
         self.absent.is_none()
             && !self.are_elsewhere(record)
-            && obstacle.is_none_or(|obstacle| reuses_root && *obstacle == Obstacle::DiskFull)
+            && obstacle.is_none_or(|obstacle| accepts_full_disk && *obstacle == Obstacle::DiskFull)
     }
 
     /// Whether the volumes are on other agents than a replica's recorded one.

@@ -31,7 +31,7 @@ pub struct InstanceView {
     pub up_to_date: bool,
     /// It is up to date, but leaves its agent: it is killed once `count` others serve.
     pub moving: bool,
-    /// It is outdated, but stays until its agent has the images and the room for the active goal, and its open ports are known.
+    /// It is outdated, but stays until its agent can launch the active goal, and its open ports are known.
     pub is_kept: bool,
     pub stopping: bool,
     pub reachable: bool,

@@ -41,6 +41,15 @@ impl PullOrder {
     }
 }
 
+/// Why a definition can't run on an agent, as found ahead of its launch.
+pub(super) struct EarlyFailure {
+    pub config: ConfigId,
+    pub agent: Arc<Agent>,
+    pub message: String,
+    /// When the attempt began.
+    pub began: Instant,
+}
+
 /// The pulls of all apps. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pulls {
@@ -272,21 +281,35 @@ impl State {
 
         let began = pull.began;
         let Some(failed) = pull.take_failure() else { return };
+        let failure =
+            EarlyFailure { config: *config, agent: failed.agent, message: failed.status.message, began };
+        self.fail_before_launch(now, id, failure, out);
+    }
+
+    /// Counts a failure like that of a launch.
+    pub(super) fn fail_before_launch(
+        &mut self,
+        now: Moment,
+        id: &PathId,
+        failure: EarlyFailure,
+        out: &mut Vec<Effect>,
+    ) {
+        let EarlyFailure { config, agent, message, began } = failure;
         let Some(app) = self.apps.get_mut(id) else { return };
         self.dirty.insert(id.clone());
 
         // An earlier event of the same batch may have changed the goal.
-        let Some(goal) = app.record.active.as_ref().filter(|goal| goal.config == *config) else { return };
+        let Some(goal) = app.record.active.as_ref().filter(|goal| goal.config == config) else { return };
         let is_new = app.backoff.on_failure(now, began, began, &goal.spec);
         app.last_failure = Some(Failure {
             instance: None,
             container: None,
-            config: *config,
-            agent: failed.agent,
+            config,
+            agent,
             started: Version::default().next(now.wall_of(began)),
             run_time: now.since(began),
             state: TaskState::Failed,
-            message: failed.status.message,
+            message,
             at: now,
         });
 

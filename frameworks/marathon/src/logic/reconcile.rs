@@ -9,7 +9,7 @@ use model::{Instant, Moment, TaskState};
 use super::constraints::group_value;
 use super::health::Health;
 use super::notice::NoticeKind;
-use super::plan::{Availability, InstanceView, Plan, PlanGoal, plan};
+use super::plan::{Availability, InstanceView, Plan, PlanGoal, plan, update_bounds};
 use super::spec::{Count, Spec};
 use super::state::{
     App, AppState, ConfigId, Goal, InstanceState, PendingLaunch, Phase, Rollout, State, Timer, instances_of,
@@ -52,6 +52,11 @@ impl State {
         self.plan_moves(now, id, &app.record, &mut views);
         self.plan_pulls(now, id, count, &ids, &mut views);
         self.keep_surveyed(id, &mut views);
+        let stops_first = count > 0
+            && (on_all_agents
+                || update_bounds(count, spec).0 < count
+                || self.must_stop_old_first(spec, &ids, &views));
+        let refusal = self.plan_launch_checks(now, id, stops_first, &ids, &mut views);
         self.plan_replicas(now, id, &ids, &mut views, out);
         let in_place = on_all_agents || self.must_stop_old_first(spec, &ids, &views);
         let goal_count =
@@ -91,6 +96,9 @@ impl State {
         // Counted last, since a failure may roll the app back. Instances that fail together count as one failure.
         if failed_start.is_some_and(|config| app.record.is_up_to_date(config)) {
             self.count_failure(now, id, out);
+        }
+        if let Some(refusal) = refusal {
+            self.fail_before_launch(now, id, refusal, out);
         }
 
         // A deleted app is removed with its last instance. Instances on lost agents don't delay this.
@@ -286,8 +294,18 @@ impl State {
         let Some(app) = self.apps.remove(id) else { return };
         out.push(Effect::Store(RecordChange::App(id.clone(), None)));
         for config in app.specs.keys() {
-            out.push(Effect::Store(RecordChange::Spec(id.clone(), *config, None)));
+            self.remove_spec_if_unused(id, *config, out);
         }
         self.publish(now, NoticeKind::AppTerminated(id.clone()), out);
+    }
+
+    /// Removes a definition of a deleted app. It stays for an instance on a lost agent, since the next leader must know
+    /// which tasks that has, and where they write.
+    pub(super) fn remove_spec_if_unused(&self, id: &PathId, config: ConfigId, out: &mut Vec<Effect>) {
+        let is_used = self.apps.get(id).is_some_and(|app| app.specs.contains_key(&config))
+            || instances_of(&self.instances, id).any(|(_, instance)| instance.record.config == config);
+        if !is_used {
+            out.push(Effect::Store(RecordChange::Spec(id.clone(), config, None)));
+        }
     }
 }

@@ -331,6 +331,10 @@ impl State {
             return None;
         }
 
+        if self.awaits_writer(&id.app, &waiting.goal.spec, &offer.offer.agent.id) {
+            return None;
+        }
+
         let goal = waiting.goal.clone();
         let addresses = self.next_addresses(&waiting.goal.spec, waiting.instances)?;
         if self.grow_volumes(now, id, &goal.spec, &offered, offer) {

@@ -21,6 +21,7 @@ use super::exits::Exits;
 use super::failing_agents::FailingAgents;
 use super::health::{CheckResponse, CheckState};
 use super::instance_tasks::InstanceTask;
+use super::launch_checks::LaunchChecks;
 use super::launch_delay::LaunchDelay;
 use super::losses::Loss;
 use super::moves::Moves;
@@ -36,6 +37,7 @@ use super::restore::DiskRoots;
 use super::roles::Quotas;
 use super::spec::{Count, SharedSpec, Spec};
 use super::survivors::Survivors;
+use super::writers::Writers;
 
 /// A version of an app's definition without its instance count. Scaling keeps the config, a change or a restart creates
 /// a new one, and a rollback returns to an earlier one.
@@ -291,6 +293,9 @@ pub struct Instance {
     /// Set while its agent is lost. Leaders of earlier releases neither read nor clear it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub loss: Option<Loss>,
+    /// The other apps that have run beside it on the same data, each with one of its configs. Written with a delay.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub peers: BTreeMap<PathId, ConfigId>,
 }
 
 impl Instance {
@@ -390,7 +395,7 @@ pub struct AppState {
 
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// `None` if the pull of an image failed ahead of a launch.
+    /// `None` if a pull or an agent's check failed ahead of a launch.
     pub instance: Option<InstanceId>,
     /// The container that failed, if the instance was a pod's.
     pub container: Option<String>,
@@ -506,6 +511,8 @@ pub struct State {
     pub(super) replicas: Replicas,
     pub(super) moves: Moves,
     pub(super) pulls: Pulls,
+    pub(super) launch_checks: LaunchChecks,
+    pub(super) writers: Writers,
     pub(super) port_probes: CowMap<PathId, Vec<PortProbe>>,
     pub(super) quotas: Arc<Quotas>,
     /// The last offer of each agent, used to explain why instances wait.
@@ -551,6 +558,8 @@ pub struct View {
     pub(super) replicas: Replicas,
     pub(super) volumes: NamedVolumes,
     pub(super) pulls: Pulls,
+    pub(crate) launch_checks: LaunchChecks,
+    pub(super) writers: Writers,
     /// The instances of each app whose agents are to be asked where they listen.
     pub port_probes: CowMap<PathId, Vec<PortProbe>>,
     pub quotas: Arc<Quotas>,

@@ -44,8 +44,10 @@ impl State {
         if have_all_ended {
             self.instances.remove(id);
             self.release_addresses(id, &instance.record);
+            self.remove_writer(id, &instance);
             self.on_resident_end(now, id, &instance.record);
             out.push(Effect::Store(RecordChange::Instance(id.clone(), None)));
+            self.remove_spec_if_unused(&id.app, instance.record.config, out);
         } else if status.state == TaskState::Finished {
             // Stored before the status is acknowledged: the master then forgets the task, and the next leader would
             // take it for lost.

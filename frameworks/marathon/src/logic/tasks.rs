@@ -1,5 +1,6 @@
 //! Status updates, and reconciliation with the master after an election or a reconnect.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -71,9 +72,11 @@ impl State {
             self.last_version = self.last_version.max(last_version(&record));
             self.apps.insert(id, AppState { record, ..AppState::default() });
         }
+        let running: BTreeSet<_> = instances.iter().map(|(id, record)| (&id.app, record.config)).collect();
         for ((id, config), spec) in &specs {
             match self.apps.get_mut(id) {
                 Some(app) => drop(app.specs.insert(*config, spec.clone())),
+                None if running.contains(&(id, *config)) => {}
                 // The app was removed, but the process exited before it removed the definition.
                 None => out.push(Effect::Store(RecordChange::Spec(id.clone(), *config, None))),
             }
@@ -86,6 +89,7 @@ impl State {
             let drained = instance.resume_drain(now, self.settings.drain_delay);
             self.timers.extend(drained.map(|when| (when, Timer::Kill(id.clone()))));
             self.hold_addresses(&id, &instance.record);
+            self.add_writer(&id, &instance);
             self.instances.insert(id, instance);
         }
 

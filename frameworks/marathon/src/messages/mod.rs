@@ -54,6 +54,7 @@ pub(crate) fn example_launch(app: &PathId, spec: &Spec, settings: &Arc<Settings>
         replica: None,
         reservation: None,
         loss: None,
+        peers: Default::default(),
     };
 
     // The containers of a pod take their parts from this.

@@ -11,6 +11,7 @@ pub(crate) mod digests;
 mod effects;
 mod flags;
 mod host_names;
+mod launch_checks;
 mod listeners;
 mod probe;
 mod pulls;
@@ -107,6 +108,7 @@ impl Service for MarathonService {
         parts.spawn(claims.clone().run());
         parts.spawn(deactivated_agents::run(event_loop.clone(), master.clone()));
         parts.spawn(digests::run(event_loop.clone(), master.clone()));
+        parts.spawn(launch_checks::run(event_loop.clone(), master.clone()));
         parts.spawn(listeners::run(event_loop.clone(), master.clone()));
         parts.spawn(pulls::run(event_loop.clone(), master.clone()));
         parts.spawn(quotas::run(event_loop.clone(), master));

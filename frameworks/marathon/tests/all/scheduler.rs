@@ -20,6 +20,8 @@ pub struct Scheduler {
     pub stored: StoredState,
     /// Whether the test answers the orders to pull images. Otherwise the agents are too old for them.
     pub answers_pulls: bool,
+    /// The same for the checks of new definitions.
+    pub answers_checks: bool,
     last_offer: u64,
 }
 
@@ -40,7 +42,14 @@ impl Scheduler {
 
     fn start_with(stored: StoredState, now: Moment, settings: Settings, answers_pulls: bool) -> Scheduler {
         let state = State::new(settings, stored.epoch);
-        let mut scheduler = Scheduler { state, now, stored: stored.clone(), answers_pulls, last_offer: 0 };
+        let mut scheduler = Scheduler {
+            state,
+            now,
+            stored: stored.clone(),
+            answers_pulls,
+            answers_checks: false,
+            last_offer: 0,
+        };
         scheduler.step(Event::Elected(Box::new(stored)));
         scheduler.step(Event::Subscribed(FrameworkId::new("F")));
         scheduler
@@ -62,7 +71,8 @@ impl Scheduler {
         let stored = StoredState::read(self.stored.epoch + 1, records).unwrap();
         let stored = StoredState { restore_point: self.stored.restore_point, ..stored };
         let settings = (*self.view().settings).clone();
-        Scheduler::start_with(stored, self.now.after(pause), settings, self.answers_pulls)
+        let successor = Scheduler::start_with(stored, self.now.after(pause), settings, self.answers_pulls);
+        Scheduler { answers_checks: self.answers_checks, ..successor }
     }
 
     /// A new leader begins with a backup that has no instances.
@@ -79,6 +89,11 @@ impl Scheduler {
         if !self.answers_pulls {
             for order in self.view().pull_orders(self.now) {
                 self.state.step(self.now, pull_response(order, &[], |_| PullState::Unsupported), &mut out);
+            }
+        }
+        if !self.answers_checks {
+            for question in self.view().open_launch_checks() {
+                self.state.step(self.now, Event::Check(CheckEvent::Launch(question.into(), None)), &mut out);
             }
         }
         for effect in &out {

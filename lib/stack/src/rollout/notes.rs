@@ -79,7 +79,7 @@ impl Notes {
 
         if let Some(failure) = status::counted_failure(app, &target.since) {
             let text = if failure.is_pull() {
-                format!("the pull failed on {}: {}", failure.host, failure.message)
+                format!("a new instance can't start on {}: {}", failure.host, failure.message)
             } else {
                 format!("an instance failed: {failure}")
             };

@@ -225,7 +225,7 @@ async fn is_irreversible(marathon: &Marathon, id: &PathId, app: &App) -> bool {
 /// Describes why the new instances of an app fail.
 fn describe_failure(id: &PathId, failure: &Failure) -> String {
     if failure.is_pull() {
-        return format!("{id}: no agent can pull its image; on {}: {}", failure.host, failure.message);
+        return format!("{id}: its new instances can't start; on {}: {}", failure.host, failure.message);
     }
 
     let task = &failure.task_id;

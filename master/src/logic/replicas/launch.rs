@@ -26,8 +26,10 @@ const MAX_RESOURCE_BYTES: usize = 16 << 10;
 pub(in crate::logic) struct ReplicaLaunch {
     id: ReplicaId,
     keeps_root: bool,
+    /// Whether its last task ran on the same agent.
+    pub(in crate::logic) is_return: bool,
     /// The root that it takes over from its last task.
-    pub(in crate::logic) reused_root: Option<String>,
+    reused_root: Option<String>,
     held: Resources,
     /// The scheduler's offer together with the replica's hold.
     pub(in crate::logic) offer: Offer,
@@ -45,6 +47,7 @@ impl ReplicaLaunch {
         let mut launch = ReplicaLaunch {
             id: ReplicaId { framework: framework.id.clone(), key },
             keeps_root: definition.is_some(),
+            is_return: false,
             reused_root: None,
             held: Resources::none(),
             offer: offer.clone(),
@@ -55,6 +58,7 @@ impl ReplicaLaunch {
             return Some(launch);
         };
 
+        launch.is_return = true;
         if replica.held.allocated_role() == Some(&offer.role) {
             launch.held = replica.held.clone();
             launch.offer.resources.add(&replica.held);

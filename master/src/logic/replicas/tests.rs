@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use model::problems::{Problem, ProblemKind, Subject, Unreadiness};
 use model::replicas::{
     AgentStanding, CHANNEL, Declaration, Need, ROOT_LABEL, Replica, ReplicaKey, ReplicaState, ReplicaUpdate,
     Slot, WATCH_LABEL, Want,
@@ -62,6 +63,7 @@ struct Cluster {
     /// The scheduler's copy of the records.
     known: BTreeMap<ReplicaKey, ReplicaState>,
     released: Vec<String>,
+    killed: Vec<String>,
 }
 
 impl Cluster {
@@ -88,13 +90,14 @@ impl Cluster {
             last_stream: 0,
             known: BTreeMap::new(),
             released: Vec::new(),
+            killed: Vec::new(),
         };
         cluster.step(Event::Elected(registry.into()));
         cluster
     }
 
-    /// A new leader, to which the rival and the agent with its live tasks return.
-    fn fail_over(&self, registry: &RegistryState, total: &str) -> Cluster {
+    /// The agent's report with its live tasks.
+    fn report(&self, total: &str) -> AgentReport {
         let mut report =
             AgentReport::new(AgentRegistration { total: parse(total), ..fixture::registration(1) });
         for task in self.state.tasks.values().filter(|task| !task.latest_state.is_terminal()) {
@@ -110,7 +113,12 @@ impl Cluster {
                 uuid: None,
             });
         }
+        report
+    }
 
+    /// A new leader, to which the rival and the agent return.
+    fn fail_over(&self, registry: &RegistryState, total: &str) -> Cluster {
+        let report = self.report(total);
         let mut cluster = Cluster::elect(registry.clone(), 2);
         cluster.subscribe(RIVAL, false);
         cluster.step(Event::AgentReregisters { link: LinkId(1), agent: AGENT.into(), report: report.into() });
@@ -131,17 +139,19 @@ impl Cluster {
                         events.push_back(Event::Persisted { write_id, done: true });
                     }
                     Effect::ToFramework { event: SchedulerEvent::Message(message), .. } => {
-                        let ReplicaUpdate { changed, removed } =
-                            ReplicaUpdate::from_message(&message).unwrap();
+                        let Some(ReplicaUpdate { changed, removed }) = ReplicaUpdate::from_message(&message)
+                        else {
+                            continue;
+                        };
                         self.known.retain(|key, _| !removed.contains(key));
                         self.known
                             .extend(changed.into_iter().map(|replica| (replica.record.key.clone(), replica)));
                     }
-                    Effect::ToAgent { message, .. } => {
-                        if let Body::KeptRoots(roots) = *message {
-                            self.released.extend(roots.released);
-                        }
-                    }
+                    Effect::ToAgent { message, .. } => match *message {
+                        Body::KeptRoots(roots) => self.released.extend(roots.released),
+                        Body::KillTask(kill) => self.killed.push(kill.task_id),
+                        _ => {}
+                    },
                     Effect::Answer { outcome, .. } => outcome.unwrap(),
                     _ => {}
                 }
@@ -163,7 +173,9 @@ impl Cluster {
             role: Some(name.to_owned()),
             principal: Some(name.to_owned()),
             checkpoint: Some(true),
-            labels: watches.then(|| v1::Labels { labels: vec![label(WATCH_LABEL, "true")] }),
+            labels: watches.then(|| v1::Labels {
+                labels: vec![label(WATCH_LABEL, "true"), label(model::volumes::WATCH_LABEL, "*")],
+            }),
             ..Default::default()
         };
         let subscription =
@@ -546,6 +558,33 @@ fn only_the_replica_starts_on_its_deactivated_agent() {
     assert!(cluster.db().may_return && !cluster.has_offer(RIVAL));
     assert!(!cluster.launch(MARATHON, "other", DB, replica(2, "v1")));
     assert!(cluster.launch(MARATHON, "db2", DB, replica(1, "v1")));
+}
+
+#[test]
+fn only_the_replica_starts_on_its_nearly_full_disk_even_without_its_root() {
+    let mut cluster = Cluster::new();
+    let unreadiness = Unreadiness { text: "the disk is full".to_owned(), is_disk_full: true };
+    cluster.step(Event::Pong { link: LinkId(1), problem: Some(unreadiness) });
+    let problem = Problem::warning(ProblemKind::DiskBelowMinimum, Subject::this_host(), "full", "free space");
+    cluster.step(Event::HostProblems { link: LinkId(1), problems: vec![problem] });
+
+    cluster.crash(MARATHON, "db1");
+    assert!(!cluster.launch(MARATHON, "other", "mem:32", replica(2, "v1")));
+    assert!(cluster.launch(MARATHON, "db2", DB, replica(1, "v2")));
+}
+
+#[test]
+fn returning_agent_gets_the_kill_of_an_apps_unreachable_task() {
+    let mut cluster = Cluster::new();
+    let key = TaskKey::new(&MARATHON.into(), "db1");
+    let report = cluster.report(TOTAL).into();
+    cluster.step(Event::LinkLost { link: LinkId(1) });
+    cluster.wait(601);
+    assert!(!cluster.state.tasks.contains(&key));
+
+    cluster.call(MARATHON, SchedulerAction::Kill { task: key.id, agent: None, grace: None });
+    cluster.step(Event::AgentReregisters { link: LinkId(2), agent: AGENT.into(), report });
+    assert_eq!(cluster.killed, ["db1"]);
 }
 
 #[test]

@@ -255,6 +255,11 @@ impl Tasks {
         self.unreachable.update(key, |task| task.is_withheld = true);
     }
 
+    /// Stores a kill request for an unreachable task, which its agent gets when it registers again.
+    pub fn kill_on_return(&mut self, key: &TaskKey, request: KillRequest) {
+        self.unreachable.update(key, |task| task.kill = Some(Box::new(request)));
+    }
+
     pub fn remove_unreachable(&mut self, key: &TaskKey) -> Option<Task> {
         let task = self.unreachable.remove(key)?;
         self.unreachable_counts.remove(&key.framework, task.latest_state);

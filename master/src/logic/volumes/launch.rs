@@ -38,7 +38,7 @@ pub(in crate::logic) fn check_launch(
     Ok(demands)
 }
 
-/// Whether a task or its executor uses a volume, a kept root or a project that exists on the agent.
+/// Whether a task or its executor uses a volume or a project that exists on the agent, or is a replica that ran there.
 fn has_data_here(context: LaunchContext<'_>, task: &v1::TaskInfo) -> bool {
     let map = &context.state.volumes.map;
     let is_in_place = label(task.labels.as_ref(), PROJECT_PATHS_LABEL).is_some();
@@ -50,7 +50,7 @@ fn has_data_here(context: LaunchContext<'_>, task: &v1::TaskInfo) -> bool {
     );
     persistence_ids(task).next().is_some()
         || map.has_data_on(&demand, context.agent.id.as_str())
-        || ReplicaLaunch::read(context, task).is_some_and(|replica| replica.reused_root.is_some())
+        || ReplicaLaunch::read(context, task).is_some_and(|replica| replica.is_return)
 }
 
 /// The resources of a task and its executor.

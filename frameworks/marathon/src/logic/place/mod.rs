@@ -395,10 +395,12 @@ impl State {
             && let Some(Reverse(queued_rank)) = best.pop()
         {
             let index = queued_rank.index;
-            if !matcher.accepts(&spread, &places, &offers[index]) {
+            let agent = &offers[index].offer.agent;
+            if !matcher.accepts(&spread, &places, &offers[index])
+                || self.awaits_writer(id, &goal.spec, &agent.id)
+            {
                 continue;
             }
-            let agent = &offers[index].offer.agent;
             let awaits_other_agent = match self.destination(now, id) {
                 Some(destination) => *destination != agent.id,
                 None => {
@@ -552,6 +554,7 @@ impl State {
             replica,
             reservation,
             loss: None,
+            peers: Default::default(),
         };
 
         let volume_label = self.use_volumes(now, app, goal, &record, out);
@@ -559,7 +562,9 @@ impl State {
         self.dirty.insert(app.clone());
         let mut instance = InstanceState::new(now, record.clone(), spec.clone(), self.session, false);
         instance.is_leaving = self.moves.is_leaving(&offer.agent.id);
+        self.add_writer(&id, &instance);
         self.instances.insert(id.clone(), instance);
+        self.note_peers(&id);
         self.hold_addresses(&id, &record);
         self.replicas.fill(app, &record);
 

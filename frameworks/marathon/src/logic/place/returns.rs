@@ -90,7 +90,8 @@ impl State {
         let places = self.volumes.places_of(&self.settings, id, &launch.goal, vacancy.number().unwrap_or(1));
         if candidate.is_full(spec)
             || (candidate.has_gpus && avoids_gpus(&self.settings, spec))
-            || !places.admits(record, launch.goal.reuses_root(record))
+            || !places.admits(record, record.root.is_none() || launch.goal.reuses_root(record))
+            || self.awaits_writer(id, &launch.goal.spec, &offer.agent.id)
             || mismatch(now, &self.settings, spec, spread, &offer).is_some()
         {
             return None;

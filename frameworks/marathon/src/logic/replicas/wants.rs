@@ -360,7 +360,9 @@ impl<'a> Planner<'a> {
     /// Whether a replica's agent takes no new instances, but would take this one back.
     fn may_return(&self, known: &KnownReplica) -> bool {
         let is_leaving = self.state.moves.is_leaving(&known.state.record.agent);
-        known.state.may_return || (is_leaving && known.state.standing == AgentStanding::Open)
+        let is_low_on_disk = self.state.volumes.is_low_on_disk(&known.state.record.agent);
+        known.state.may_return
+            || ((is_leaving || is_low_on_disk) && known.state.standing == AgentStanding::Open)
     }
 
     /// Whether other agents have had their time to take the app's missing instances. Sets the wakeup to the end of it.

@@ -17,6 +17,7 @@ mod routed_ports;
 mod secrets;
 mod shared;
 mod strategy;
+mod task_mounts;
 mod volumes;
 
 use std::collections::BTreeMap;

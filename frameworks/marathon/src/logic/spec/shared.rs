@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use routing::claims::{Claim, Kind, TaskClaims};
 
 use super::Spec;
+use super::task_mounts::WrittenData;
 
 /// An immutable definition, shared by goals, versions and instances. Its JSON for responses is cached.
 #[derive(Clone, Default)]
@@ -15,6 +16,7 @@ pub struct SharedSpec(Arc<Shared>);
 #[derive(Default)]
 struct Shared {
     spec: Spec,
+    written_data: OnceLock<WrittenData>,
     text: OnceLock<Box<[u8]>>,
     stored_size: OnceLock<usize>,
     gateway_claims: OnceLock<Box<[Claim]>>,
@@ -25,6 +27,10 @@ struct Shared {
 impl SharedSpec {
     pub fn new(spec: Spec) -> SharedSpec {
         SharedSpec(Arc::new(Shared { spec, ..Shared::default() }))
+    }
+
+    pub(in crate::logic) fn written_data(&self) -> &WrittenData {
+        self.0.written_data.get_or_init(|| self.0.spec.find_written_data())
     }
 
     /// The size of its record in bytes.

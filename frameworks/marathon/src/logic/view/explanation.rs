@@ -71,10 +71,12 @@ impl View {
             && let Some(explained) = restored()
         {
             explained
-        } else if let Some(explained) = self.awaiting_image(id) {
+        } else if let Some(explained) = self.explain_refusal(id).or_else(|| self.awaiting_image(id)) {
             explained
         } else if waiting > 0 && !delay.is_zero() {
             delayed(id, app, waiting, delay.as_secs())
+        } else if let Some(explained) = self.explain_writer(id, active, waiting) {
+            explained
         } else if let Some(explained) = self.without_agent(now, id, &active.spec) {
             explained
         } else if app.is_crash_looping(now)

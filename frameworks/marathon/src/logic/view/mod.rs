@@ -3,6 +3,7 @@
 mod app_problems;
 mod explanation;
 mod groups;
+mod handover;
 mod moves;
 mod port_gate;
 mod problems;

@@ -114,6 +114,14 @@ fn replica_leaves_a_full_disk_only_without_kept_files() {
 }
 
 #[test]
+fn replica_without_files_returns_to_a_full_disk_if_no_other_agent_takes_it() {
+    let mut fixture = crashed(&with_label(service(1), KEPT_ROOT_LABEL, "false"));
+    fill_disk(&mut fixture);
+    fixture.wait(60);
+    assert_eq!(fixture.offer(0, "").len(), 1);
+}
+
+#[test]
 fn waiting_replica_does_not_delay_a_new_one() {
     let mut fixture = crashed(&service(1));
     fixture.put(&service(2));
