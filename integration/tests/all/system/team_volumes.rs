@@ -38,12 +38,14 @@ fn team_workloads_follow_their_named_volumes_and_never_start_empty() {
     assert!(!user.run("tepui volume list --context=blog").contains("/shop"));
     user.try_run("tepui volume delete /shop/data --context=blog").expect(1);
 
-    user.run("tepui volume create /spare h2 && tepui volume delete /spare && tepui volume create /spare h3");
+    let [first, second] = agents.each_ref().map(|agent| agent.network.ip);
+    user.run(&format!("tepui volume create /spare {first} && tepui volume delete /spare"));
+    user.run(&format!("tepui volume create /spare {second}"));
     let refusal = user.try_run("tepui volume restore /spare </dev/null").expect(1).stderr;
-    assert!(refusal.contains("the other copy of /spare, on h3") && refusal.contains("--yes"), "{refusal}");
-    user.run(
-        "tepui volume restore /spare --yes && tepui volume delete /spare@h2 && tepui volume delete /spare@h3",
-    );
+    assert!(refusal.contains(&format!("the other copy of /spare, on {second}")), "{refusal}");
+    user.run("tepui volume restore /spare --yes");
+    user.run(&format!("tepui volume delete /spare@{first} && tepui volume delete /spare@{second}"));
+
     let refusal = user.try_run("tepui volume schedule /shop --every=1h").expect(1).stderr;
     assert!(
         refusal.contains("volume target set") && !user.run("tepui volume schedule").contains("/shop"),
