@@ -204,6 +204,10 @@ fn applies_take_turns_refuse_early_and_succeed_only_if_the_stack_works() {
     let app = r#"{"id": "strict", "cmd": "true", "container": {"type": "MESOS", "linuxInfo": {"seccomp": {"profileName": "p"}}}}"#;
     fs::write(user.path("strict.json"), app).or_fail("strict.json");
     fails("tepui apply -f strict.json --dry_run", "seccomp=p, which this agent forbids");
+    user.run("echo 'services: {web: {security_opt: [apparmor=web]}}' >shop/confined.yaml");
+    let confined = "tepui apply -f shop/compose.yaml -f shop/confined.yaml";
+    fails(confined, "--accept=ignored:apparmor");
+    user.run(&format!("{confined} --dry_run --accept=ignored:apparmor"));
     fails("tepui apply -f other/shop -p lab", "the quota of lab");
     fails("tepui apply -f other/shop", "belongs to another project");
     fails("tepui delete -f other/shop", "belongs to another project");

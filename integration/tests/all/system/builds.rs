@@ -380,5 +380,13 @@ fn check_dev(host: &FreshHost) {
     host.run("echo fourth >shop/answer");
     compose("up --wait --no-build");
     assert_eq!(host.run("tepui exec /shop/web cat /answer"), "third");
+
+    // `up` couldn't repeat a build that had arguments, so it keeps that one until --build.
+    compose("build --build-arg EDITION=pro");
+    host.run("echo fifth >shop/answer");
+    for (flags, answer) in [("", "fourth"), ("", "fourth"), ("--build", "fifth"), ("", "fifth")] {
+        compose(&format!("up --wait {flags}"));
+        assert_eq!(host.run("tepui exec /shop/web cat /answer"), answer);
+    }
     assert_contains(&compose("down --rmi local"), &["deleted the image tepui.internal/shop/web"]);
 }
