@@ -10,6 +10,7 @@ use http::StatusCode;
 use routing::labels::{self, SERVICE_PORTS};
 use routing::route_check::{CheckedRoute, ROUTE_CHECK_PATH, RouteCheck, RouteState};
 use serde_json::{Value, json};
+use stack::logic::network::rivals::is_group_key;
 use stack::logic::network::routes::{label_texts, routes_of};
 use stack::read::reachability::Reachability;
 use tokio::time::Instant;
@@ -68,11 +69,19 @@ pub(super) async fn check(
             RouteState::PortInUse => {
                 verdict.block(format!("another program has its {name} on the ingress' host; stop that, {ALTERNATIVE}"));
             }
-            RouteState::OtherGroup { group } => verdict.differences.push(format!(
-                "the ingress doesn't serve {name}, since its HAPROXY_GROUP isn't the --ingress_group, {group}"
-            )),
-            RouteState::NoListener => verdict.differences.push(format!(
-                "the ingress doesn't serve {name} without --ingress_http_port or --ingress_https_port"
+            RouteState::OtherGroup { group } => {
+                let why = format!(
+                    "the ingress doesn't serve {name}, since its HAPROXY_GROUP isn't the --ingress_group, {group}"
+                );
+                // Without a group, marathon-lb usually didn't serve it either.
+                if tasks.iter().flat_map(BTreeMap::keys).any(|key| is_group_key(key)) {
+                    verdict.block(format!("{why}; change one of them, {ALTERNATIVE}"));
+                } else {
+                    verdict.differences.push(why);
+                }
+            }
+            RouteState::NoListener => verdict.block(format!(
+                "the ingress doesn't serve {name}; give the servers --ingress_http_port or --ingress_https_port, {ALTERNATIVE}"
             )),
         }
     }

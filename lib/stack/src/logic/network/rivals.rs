@@ -122,11 +122,14 @@ fn places(task: &Labels, gateways: &str) -> Vec<(Place, i64)> {
     http.chain(ports).collect()
 }
 
+/// Whether a label names the groups of gateways that serve an app, or one of its ports.
+pub fn is_group_key(key: &str) -> bool {
+    key.starts_with("HAPROXY_") && key.ends_with("_GROUP") && !key.contains("DEPLOYMENT")
+}
+
 /// The usual group of gateways, and those that the labels name.
 fn gateway_groups(task: &Labels) -> BTreeSet<&str> {
-    let is_group =
-        |key: &str| key.starts_with("HAPROXY_") && key.ends_with("_GROUP") && !key.contains("DEPLOYMENT");
-    let lists = task.iter().filter(|(key, _)| is_group(key)).map(|(_, list)| list);
+    let lists = task.iter().filter(|(key, _)| is_group_key(key)).map(|(_, list)| list);
     lists.flat_map(|list| list.split(',')).map(str::trim).chain([USUAL_GROUP]).collect()
 }
 
