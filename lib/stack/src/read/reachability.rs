@@ -245,7 +245,9 @@ pub fn describe(address: &Address) -> String {
     let Address { address: name, url, command, ip, routed_to, .. } = address;
     match (url.as_str(), command.as_str()) {
         _ if !routed_to.is_empty() => {
-            format!("{name} is routed to {routed_to} instead (older, or a larger weight)")
+            format!(
+                "{name} is routed to {routed_to} instead (it had the route first, or has a larger weight)"
+            )
         }
         ("", "") if is_wildcard(address) => format!("{name} through the gateway"),
         ("", "") if ip.is_empty() => format!("{name} within the cluster"),

@@ -96,6 +96,20 @@ fn older_stack_that_adds_a_route_ranks_behind_its_holder() {
 }
 
 #[test]
+fn stack_that_returns_after_a_long_stop_stays_behind_its_successor() {
+    let mut cluster = Cluster::with_preview();
+    cluster.want("/preview/web");
+    cluster.update("prod", Killed, None);
+    cluster.wait_an_hour();
+
+    cluster.want("/prod/web /preview/web");
+    cluster.add("again", service("/prod/web", 1000, &[]));
+    assert_eq!(cluster.found(URL), "/preview/web 2000");
+    cluster.restart_gateway();
+    assert_eq!(cluster.found(URL), "/preview/web 2000");
+}
+
+#[test]
 fn restriction_without_effect_is_reported_and_closes_nothing() {
     let mut cluster = Cluster::new();
     cluster.add("web", service("/prod/web", 1000, &[("HAPROXY_0_AUHT", "staff:ann:$6$salt$hash")]));

@@ -52,12 +52,27 @@ pub(super) type Party<'a> = (Option<&'a String>, &'a mut Seniorities);
 
 /// Numbers the new routes of all apps, which are given oldest first. `last_number` is the highest one in use.
 pub(super) fn update(apps: &mut [Party<'_>], last_number: &mut u64) {
-    let all = apps.iter_mut().flat_map(|(_, routes)| routes.0.values_mut());
-    let mut new: Vec<&mut Seniority> = all.filter(|seniority| seniority.number == 0).collect();
-    new.sort();
-    for seniority in new {
+    let mut latest = BTreeMap::<&Name, &String>::new();
+    let mut new = Vec::new();
+    for (name, seniority) in apps.iter_mut().flat_map(|(_, routes)| &mut routes.0) {
+        if seniority.number == 0 {
+            new.push((name, seniority));
+        } else if let Some(since) = &seniority.since {
+            let known = latest.entry(name).or_insert(since);
+            *known = since.max(*known);
+        }
+    }
+
+    new.sort_by(|(_, left), (_, right)| left.cmp(right));
+    for (name, seniority) in new {
         *last_number += 1;
         seniority.number = *last_number;
+        // An app that returns after a long stop stays behind its successor when the saved times are restored.
+        if let Some(&time) = latest.get(name)
+            && seniority.since.as_ref() <= Some(time)
+        {
+            seniority.since = Some(format!("{time}+"));
+        }
     }
 
     // The services of a stack get the seniority of the first. So a route stays in the stack when it passes to a renamed
