@@ -60,6 +60,11 @@ impl ClaimTable {
 
     /// Adds the names of a stack's apps to its record.
     pub(in crate::logic) fn keep_names(&self, stack: &mut StackRecord) {
+        // The table may have rows from the time before the last team was deleted, and nothing updates those.
+        if !self.has_teams() {
+            return stack.claims.clear();
+        }
+
         let stack_rows = self.used_names().filter(|row| stack.has_app(row.holder.path.as_str()));
         // Host names sort before paths.
         let names: BTreeSet<String> = stack_rows.map(|row| row.name.to_string()).collect();
