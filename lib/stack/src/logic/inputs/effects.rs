@@ -1,7 +1,7 @@
 //! Compares the part of a service's definition that a variable goes into with the deployed one.
 
+use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
 
 use api::definition::{Definition, External};
 use api::published;

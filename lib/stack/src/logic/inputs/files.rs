@@ -6,6 +6,7 @@ use compose::Project;
 use model::project_files::is_project_volume;
 use model::stack_inputs::StackInputs;
 
+use super::variables::is_lost;
 use super::{Service, effects};
 use crate::logic::planner::findings::Findings;
 use crate::logic::planner::losses::LossKind;
@@ -44,7 +45,12 @@ pub(super) fn check(
         };
 
         let variables = effects::environment(new);
-        for (name, value) in effects::environment(old) {
+        let mut old_variables = effects::environment(old);
+        // These have a loss of their own.
+        for found in service.uses.iter().filter(|found| is_lost(found, project, last)) {
+            old_variables.remove(&found.entry);
+        }
+        for (name, value) in old_variables {
             if !value.is_empty()
                 && effects::is_password(&name, &value)
                 && variables.get(&name) != Some(&value)

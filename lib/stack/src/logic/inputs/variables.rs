@@ -88,7 +88,7 @@ pub fn find_unset_in_files<'a>(
 
 /// Whether a variable had a value, and nothing safe stands in for it. A default does, unless the whole env file is missing:
 /// one without this variable has been edited, and the shell's variables differ from one command to the next.
-fn is_lost(found: &VariableUse, project: &Project, last: &StackInputs) -> bool {
+pub(super) fn is_lost(found: &VariableUse, project: &Project, last: &StackInputs) -> bool {
     let id = found.id();
     let (None, Some(env_file)) = (&found.value, last.variables.get(&id)) else { return false };
 
