@@ -101,7 +101,8 @@ impl Scope {
             scope.add(&selected);
             return Ok(Scope { selected, ..scope });
         }
-        let mut project = compose::load(options).map_err(error_of).map_err(failed)?;
+        let options = Options { allows_missing_env_files: true, ..options.clone() };
+        let mut project = compose::load(&options).map_err(error_of).map_err(failed)?;
         compose::traefik::stand_in(&mut project);
         let scope = Scope::of_project(&project, selected)?;
         Ok(Scope { project: Some(Arc::new(project)), ..scope })
@@ -239,7 +240,8 @@ pub(crate) struct LocalService {
 
 /// Looks up a service of the project in the current directory. `None` if no project loads, or it has no such service.
 pub(crate) fn local_service(name: &str) -> Option<LocalService> {
-    let options = Options { stdin: Some(Vec::new()), ..super::default_options().ok()? };
+    let options =
+        Options { stdin: Some(Vec::new()), allows_missing_env_files: true, ..super::default_options().ok()? };
     if name.contains('/') {
         return None;
     }

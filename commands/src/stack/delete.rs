@@ -65,7 +65,7 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
 
     let source = match files::name_without_files(&project)? {
         Some(name) => Source::named(name),
-        None => files::read(project, &[])?,
+        None => files::read(compose::Options { allows_missing_env_files: true, ..project }, &[])?,
     };
     let name = &source.name();
 
@@ -117,7 +117,9 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
                 teardown::run(&clients, name, &removal).await?;
                 Box::pin(kept_images::remove(&clients, &lease, name, &images)).await?;
                 // An older master has no releases, and would refuse the request.
-                let has_remains = !current.record.releases.is_empty() || !current.record.claims.is_empty();
+                let has_remains = !current.record.releases.is_empty()
+                    || !current.record.claims.is_empty()
+                    || current.record.settings.inputs.is_some();
                 if is_deleted && request.volumes && has_remains {
                     lease.update(StackChange::DropReleases).await?;
                 }

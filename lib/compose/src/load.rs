@@ -37,6 +37,8 @@ pub struct Options {
     pub profiles: Vec<String>,
     /// Files with variables, instead of `.env`.
     pub env_files: Vec<PathBuf>,
+    /// Whether a service's `env_file` may be missing, because the command starts nothing from these files.
+    pub allows_missing_env_files: bool,
     /// The shell's variables.
     pub environment: BTreeMap<String, String>,
 }

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::{Case, yaml};
-use crate::{is_compose, parse};
+use crate::{is_compose, parse, translate};
 
 #[test]
 fn encodings_and_line_endings_do_not_matter() {
@@ -73,6 +73,21 @@ fn variables_are_substituted_once() {
     let expected = json!(["s.x", "d", "", "{d}", "p", "", "s", "$$SET", "5$$", "$$1", "$$SET", "<>"]);
     assert_eq!(case.at("/services/a/command"), expected);
     assert_eq!(case.warnings(), "compose.yaml:1: the variable NO is not set; using an empty string");
+}
+
+#[test]
+fn removal_needs_no_env_file_and_no_variable_of_a_secret() {
+    let mut case = Case::new(
+        "{services: {a: {image: a, env_file: .env, secrets: [s]}}, secrets: {s: {environment: S}}}",
+    );
+    assert!(case.errors().contains("failed to read /shop/.env"));
+
+    case.options.allows_missing_env_files = true;
+    let project = case.load().unwrap();
+    for is_for_removal in [false, true] {
+        let options = translate::Options { is_for_removal, ..translate::Options::default() };
+        assert_eq!(translate::translate(&project, &options).is_ok(), is_for_removal);
+    }
 }
 
 #[test]

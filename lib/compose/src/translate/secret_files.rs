@@ -104,8 +104,10 @@ impl Builder<'_> {
         let text =
             definition.text("content").or(context.project.environment.get(variable).map(String::as_str));
         let Some(text) = text else {
-            return context
-                .refuse(definition, &format!("{key}: the variable {} is not set", quoted(variable)));
+            if !context.options.is_for_removal {
+                context.refuse(definition, &format!("{key}: the variable {} is not set", quoted(variable)));
+            }
+            return;
         };
         let content = self.reader.accept(target, text.as_bytes().to_vec(), false);
         self.add_files(item, key, content.map(|content| vec![content]), access);
