@@ -1,3 +1,5 @@
+//! Sequences of deploys from checkouts that lack variables or files.
+
 use std::collections::BTreeMap;
 
 use compose::translate::{self, translate};
