@@ -151,7 +151,11 @@ fn viewers_get_masks_which_are_never_deployed() {
     let realms = ["readonly", "readwrite"].map(|realm| format!("--authenticate_http_{realm}"));
     teams.cluster.options().agent.extend(realms.into_iter().chain([logins]));
     teams.cluster.kill_agent();
-    teams.cluster.start_agent();
+    teams.cluster.launch_agent();
+    eventually("the agent is back", || {
+        let reply = request("ops", "GET", "/state", &Value::Null).send(teams.cluster.agent()).ok()?;
+        (reply.status == 200).then_some(())
+    });
     // This viewer sees all rows, which takes other ways through the servers.
     teams.change_grants(&json!({"grant": {"who": "gateway", "role": "view", "path": "/"}}));
     let version = deploy(&teams);
