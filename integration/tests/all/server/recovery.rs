@@ -278,6 +278,12 @@ mod system {
 
         stop(&survivor);
         assert_fails(&survivor, "tepui recover", "other servers are running");
+        survivor.run("umask 077; echo correct horse battery >passphrase");
+        assert_fails(
+            &survivor,
+            &format!("tepui backup saved {PASSPHRASE}"),
+            "take the backup on a running one",
+        );
         stop(&first);
         stop(&third);
         let recovered = survivor.try_run("tepui recover").expect(0);

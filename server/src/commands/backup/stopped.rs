@@ -61,10 +61,26 @@ fn read_if_stopped(flags: &Flags) -> Result<Option<Vec<u8>>, CommandError> {
             ));
             return Ok(None);
         }
+        refuse_outdated_copy(&member).await.map_err(failed)?;
         print::note("this server is stopped, so the backup has the state as of its stop");
         let snapshot = read(&member, &flags.typed(), Damage::Refuse).await.map_err(failed)?;
         serde_json::to_vec(&snapshot).map(Some).map_err(failed)
     }))
+}
+
+/// Fails if this stopped server has only a copy of the state, which other servers go on changing.
+async fn refuse_outdated_copy(member: &Membership) -> anyhow::Result<()> {
+    if !matches!(member.view.storage, Storage::ZooKeeper { ensemble: Ensemble::Own { .. } }) {
+        return Ok(());
+    }
+    let running = servers_at(member, member.view.addresses()).await;
+    // A minority changes nothing, and can't take a backup itself.
+    ensure!(
+        running.len() <= member.view.servers.len() / 2,
+        "this server is stopped, so its copy of the state is outdated; take the backup on a running one: {}",
+        running.join(", ")
+    );
+    Ok(())
 }
 
 /// The addresses at which a server with this CA answers. Each has a few seconds, in parallel.
