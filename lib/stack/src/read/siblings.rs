@@ -25,7 +25,7 @@ pub async fn note(master: &Master, name: &str, record: &StackRecord, local: &Ori
     let names = Vec::from_iter(records.iter().take(MAX_NAMED).map(|other| other.name.as_str())).join(", ");
     let more = if records.len() > MAX_NAMED { " and more" } else { "" };
     progress::note(visible(&format!(
-        "tepui: this project is deployed as {names}{more}, not as {name}; select a stack as in `-p {}`",
+        "tepui: this project is deployed as {names}{more}, not as {name}; if you mean another stack, name it, as in `-p {}`",
         first.name
     )));
 }
