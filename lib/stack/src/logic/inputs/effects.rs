@@ -14,15 +14,15 @@ use crate::logic::network::routes::label_texts;
 
 /// The keys of a service, and the sections of resources, that decide what is mounted.
 pub const MOUNT_KEYS: [&str; 4] = ["volumes", "volumes_from", "secrets", "configs"];
-/// Parts of the names of ingress labels that restrict access, in lower case.
-const RESTRICTION_WORDS: [&str; 4] = ["auth", "allow", "whitelist", "bind_addr"];
+/// Parts of the names of ingress labels that restrict access or name a site, in lower case.
+const ROUTE_WORDS: [&str; 6] = ["auth", "allow", "whitelist", "bind_addr", ".rule", "vhost"];
 
 /// Whether a variable's name or value suggests that it is a password.
 pub fn is_password(name: &str, value: &str) -> bool {
     is_secret(name) || has_credentials(&value.into())
 }
 
-/// Whether a default in this place may change a mount, a port's address, a restriction or a password.
+/// Whether a default in this place may change a mount, a port's address, a host name, a restriction or a password.
 pub fn is_critical(found: &VariableUse, had_password: bool) -> bool {
     let holds_password =
         had_password || is_password(&found.name, found.default.as_deref().unwrap_or_default());
@@ -32,7 +32,7 @@ pub fn is_critical(found: &VariableUse, had_password: bool) -> bool {
         "ports" => true,
         "networks" => entry == "internal",
         "labels" if found.is_for_ingress() => {
-            entry.ends_with(".middlewares") || RESTRICTION_WORDS.iter().any(|word| entry.contains(word))
+            entry.ends_with(".middlewares") || ROUTE_WORDS.iter().any(|word| entry.contains(word))
         }
         "environment" | "build" => holds_password || is_secret(&entry),
         key => holds_password || MOUNT_KEYS.contains(&key),

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use compose::Project;
+use compose::{Location, Project};
 use model::project_files::is_project_volume;
+use model::replicas::replica_of;
 use model::stack_inputs::StackInputs;
 
 use super::variables::is_lost;
@@ -38,7 +39,7 @@ pub(super) fn check(
         let new = &service.object.definition;
         let problem = |what: String| {
             let message = format!(
-                "{} would lose {what}, and the file {file} of the last deploy is missing",
+                "{} would lose {what}, and the file {file} of the last deploy is missing; add it with -f",
                 service.name
             );
             service.object.location.problem(message)
@@ -47,7 +48,9 @@ pub(super) fn check(
         let variables = effects::environment(new);
         let mut old_variables = effects::environment(old);
         // These have a loss of their own.
-        for found in service.uses.iter().filter(|found| is_lost(found, project, last)) {
+        for found in
+            service.uses.iter().filter(|found| is_lost(found, project, last, service.is_same_checkout))
+        {
             old_variables.remove(&found.entry);
         }
         for (name, value) in old_variables {
@@ -65,5 +68,30 @@ pub(super) fn check(
         for path in lost {
             findings.add_loss(LossKind::Volume, &path, problem(format!("its data in {path}")));
         }
+    }
+}
+
+/// After `down` there is no definition to compare with, but the record has the stack's `volumes`.
+pub(super) fn check_after_down(
+    project: &Project,
+    services: &[Service<'_>],
+    volumes: &BTreeSet<String>,
+    last: &StackInputs,
+    findings: &mut Findings,
+) {
+    let Some(file) = forgotten(project, last).pop() else { return };
+    if services.iter().any(|service| service.deployed.is_some()) {
+        return;
+    }
+
+    let mounted: BTreeSet<String> =
+        services.iter().flat_map(|service| service.object.definition.named_volumes()).collect();
+    for path in
+        volumes.difference(&mounted).filter(|path| !is_project_volume(path) && replica_of(path).is_none())
+    {
+        let message = format!(
+            "no service would mount the volume {path}, and the file {file} of the last deploy is missing; add it with -f"
+        );
+        findings.add_loss(LossKind::Volume, path, Location::default().problem(message));
     }
 }

@@ -50,7 +50,9 @@ pub(super) fn check(
         for (is_open, result, cause) in changes {
             if is_open && let Some(cause) = cause {
                 let name = service.name;
-                let message = format!("{name} would get {result}, and {cause} of the last deploy is missing");
+                let message = format!(
+                    "{name} would get {result}, and {cause} of the last deploy is missing; supply it"
+                );
                 findings.add_loss(LossKind::Open, name, service.object.location.problem(message));
             }
         }

@@ -39,6 +39,8 @@ struct Service<'a> {
     is_replaced: bool,
     /// Whether it is the service of `compose run`, whose container gets no ports and routes.
     is_one_off: bool,
+    /// Whether the last deploy came from this directory, and so had these env files.
+    is_same_checkout: bool,
     /// The variables of its definition.
     uses: Vec<&'a VariableUse>,
     /// The variables of the build that the command runs for it.
@@ -60,19 +62,25 @@ pub fn check(
 
     let services = services(facts, project, plan, options);
     let last = recorded(facts).cloned().unwrap_or_else(|| record::infer(project, &services));
-    let is_same_checkout =
-        facts.record.as_ref().is_some_and(|record| record.origin.directory == facts.origin.directory);
     variables::check(project, &services, &last, findings);
-    if is_same_checkout {
+    if is_same_checkout(facts) {
         variables::check_env_file(project, &services, &last, findings);
     }
     files::check(project, &services, &last, findings);
+    if let Some(record) = &facts.record {
+        let volumes = &record.settings.volumes & &facts.snapshot.volumes;
+        files::check_after_down(project, &services, &volumes, &last, findings);
+    }
     guards::check(project, &services, &last, findings);
 
     let next = record::after_deploy(project, &services, &last, &options.accepted);
     // Until the deploy has succeeded, the services may run with either.
     plan.settings.inputs = merge(&next, &last);
     plan.inputs = record::fit(next);
+}
+
+fn is_same_checkout(facts: &Facts) -> bool {
+    facts.record.as_ref().is_some_and(|record| record.origin.directory == facts.origin.directory)
 }
 
 /// The inputs in the stack's record, unless they are those of another project.
@@ -112,6 +120,7 @@ fn services<'a>(
             is_applied,
             is_replaced: is_one_off || action.replaces(),
             is_one_off,
+            is_same_checkout: is_same_checkout(facts),
             uses: project.variable_uses(name).into_iter().filter(|found| found.key != "build").collect(),
             build_uses: build_uses.filter(|found| found.key == "build").collect(),
         });

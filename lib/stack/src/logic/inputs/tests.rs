@@ -235,7 +235,7 @@ fn variables_of_a_build_count_only_if_it_runs() {
 }
 
 #[test]
-fn default_is_refused_only_for_a_critical_value_whose_env_file_is_missing() {
+fn default_is_refused_only_for_a_critical_value_from_an_env_file() {
     let allow_list = format!("labels: {{{OFFICE}: '${{X:-10.0.0.0/8}}'}}");
     for (keys, value, expected) in [
         ("volumes: ['${X:-dev}:/data']", "prod", "unset:X"),
@@ -243,6 +243,11 @@ fn default_is_refused_only_for_a_critical_value_whose_env_file_is_missing() {
         ("environment: {DB_PASSWORD: '${X:-dev}'}", "tangerine", "unset:X"),
         ("environment: {URL: '${X:-sqlite}'}", "pg://me:pw@db", "unset:X"),
         (allow_list.as_str(), "10.1.1.0/24", "unset:X"),
+        (
+            "expose: [80], labels: {traefik.http.routers.a.rule: 'Host(`${X:-a.localhost}`)'}",
+            "a.example",
+            "unset:X",
+        ),
         ("volumes: ['${X:-dev}:/data']", "dev", ""),
         ("ports: ['127.0.0.1:${X:-3000}:80']", "4000", ""),
         ("environment: {LOG: '${X:-info}'}", "debug", ""),
@@ -252,9 +257,22 @@ fn default_is_refused_only_for_a_critical_value_whose_env_file_is_missing() {
         let last = fresh.env(&format!("X={value}"));
 
         assert_eq!(refused(&last, &edited(&fresh)), expected, "{keys}");
-        assert_eq!(refused(&last, &fresh.env("OTHER=1")), "", "{keys}");
         assert_eq!(refused(&fresh.shell("X", value), &fresh), "", "{keys}");
+
+        let mut from_laptop = Cluster::running(&last);
+        "/laptop".clone_into(&mut from_laptop.0.origin.directory);
+        assert_eq!(from_laptop.deploy(&fresh.env("OTHER=1")), expected, "{keys}");
     }
+}
+
+#[test]
+fn edit_of_the_env_file_returns_to_any_default_but_a_password() {
+    let fresh =
+        Checkout::new(&app("image: a, volumes: ['${DATA:-dev}:/data'], environment: ['P=${PASSWORD:-dev}']"));
+    let last = fresh.env("DATA=prod\nPASSWORD=tangerine");
+
+    assert_eq!(refused(&last, &fresh.env("PASSWORD=tangerine")), "");
+    assert_eq!(refused(&last, &fresh.env("DATA=prod\nPASWORD=tangerine")), "unset:PASSWORD");
 }
 
 #[test]
@@ -429,6 +447,19 @@ fn forgotten_file_costs_no_password_and_no_data() {
             assert_eq!(refused(&last, &fresh.overlay("other.yaml", &app("image: b"))), "");
         }
     }
+}
+
+#[test]
+fn forgotten_file_costs_no_volume_after_down() {
+    let fresh = Checkout::new(&app("image: a"));
+    let last = fresh.overlay("prod.yaml", &app("volumes: ['prod:/data']"));
+    let mut cluster = Cluster::after_down(&last);
+    cluster.record().settings.volumes.insert("/shop/prod".to_owned());
+    assert_eq!(cluster.plan(&fresh).1, "", "the volume was deleted");
+
+    cluster.0.snapshot.volumes.insert("/shop/prod".to_owned());
+    assert_eq!(cluster.plan(&fresh).1, "volume:/shop/prod");
+    assert_eq!(cluster.plan(&last).1, "");
 }
 
 #[test]

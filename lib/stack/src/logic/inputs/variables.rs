@@ -25,8 +25,16 @@ pub(super) fn check(
                 && !is_unused
                 && !effects::is_harmless(found, service.deployed, &service.object.definition)
         };
-        let lost = service.uses.iter().copied().filter(|found| is_lost(found, project, last));
-        let lost_in_build = service.build_uses.iter().copied().filter(|found| is_lost(found, project, last));
+        let lost = service
+            .uses
+            .iter()
+            .copied()
+            .filter(|found| is_lost(found, project, last, service.is_same_checkout));
+        let lost_in_build = service
+            .build_uses
+            .iter()
+            .copied()
+            .filter(|found| is_lost(found, project, last, service.is_same_checkout));
         for found in lost.filter(is_affected).chain(lost_in_build) {
             let message = describe(&found.name, &last.variables[&found.id()]);
             losses.entry(&found.name).or_insert_with(|| found.at.problem(message));
@@ -78,7 +86,7 @@ pub fn find_unset_in_files<'a>(
     last: Option<&StackInputs>,
 ) -> Option<&'a str> {
     let may_be_lost = |found: &VariableUse| match last {
-        Some(last) => is_lost(found, project, last),
+        Some(last) => is_lost(found, project, last, true),
         None => found.value.is_none() && found.default.is_none(),
     };
     let mut uses = project.variable_uses(service).into_iter();
@@ -86,14 +94,24 @@ pub fn find_unset_in_files<'a>(
     Some(lost.name.as_str())
 }
 
-/// Whether a variable had a value, and nothing safe stands in for it. A default does, unless the whole env file is missing:
-/// one without this variable has been edited, and the shell's variables differ from one command to the next.
-pub(super) fn is_lost(found: &VariableUse, project: &Project, last: &StackInputs) -> bool {
+/// Whether a variable had a value, and nothing safe stands in for it. A default does for a variable of the shell, since
+/// those differ from one command to the next, and where the user has removed it from the very env file of the last deploy.
+/// A password is not given up that way: its line may just be misspelt.
+pub(super) fn is_lost(
+    found: &VariableUse,
+    project: &Project,
+    last: &StackInputs,
+    is_same_checkout: bool,
+) -> bool {
     let id = found.id();
     let (None, Some(env_file)) = (&found.value, last.variables.get(&id)) else { return false };
+    if found.default.is_none() {
+        return true;
+    }
 
-    let lacks_file = !env_file.is_empty() && !project.inputs.env_files.contains(env_file);
-    found.default.is_none() || (lacks_file && effects::is_critical(found, last.passwords.contains(&id)))
+    let had_password = last.passwords.contains(&id);
+    let is_removed = is_same_checkout && project.inputs.env_files.contains(env_file) && !had_password;
+    !env_file.is_empty() && !is_removed && effects::is_critical(found, had_password)
 }
 
 /// Whether a service would lack a variable that it has, or may have had before `down`.

@@ -131,9 +131,10 @@ pub fn judge(findings: &mut Findings, accepted: &Accepted) {
 
     if items.len() > 1 {
         let list = Vec::from_iter(items).join(",");
-        findings
-            .errors
-            .push(Location::default().problem(format!("to accept all of these, give --accept={list}")));
+        findings.errors.push(
+            Location::default()
+                .problem(format!("to accept every loss that is named here, give --accept={list}")),
+        );
     }
 }
 
@@ -159,7 +160,7 @@ mod tests {
             [
                 "taken; --accept=port:3000 accepts this",
                 "written; --accept=share:/srv/a__b accepts this",
-                "to accept all of these, give --accept=port:3000,share:/srv/a__b"
+                "to accept every loss that is named here, give --accept=port:3000,share:/srv/a__b"
             ]
         );
         assert_eq!(refused("share:/srv/a__b"), ["taken; --accept=port:3000 accepts this"]);
