@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use routing::labels;
 
 use super::RequestError;
-use super::spec::Spec;
+use super::spec::{AssignedPorts, Spec};
 use super::state::{Goal, State};
 
 /// The service ports of an app, and those that its labels name instead.
@@ -32,13 +32,18 @@ impl State {
         let previous_ports = current.into_iter().flat_map(Spec::service_ports);
         let mut previous_ports =
             previous_ports.filter(|port| range.contains(port) && !requested.contains(port));
+        // Neither a rollback nor a client that sends an app back as it has read it numbers the ports.
+        let earlier = current.into_iter().chain([&*spec]).flat_map(|spec| &spec.assigned_ports.0);
+        let mut chosen: BTreeSet<u16> = earlier.copied().filter(|port| requested.contains(port)).collect();
         for port in spec.service_ports_mut().filter(|port| **port == 0) {
             *port = match previous_ports.next() {
                 Some(port) => port,
                 None => self.free_service_port(&requested, assigned).ok_or(RequestError::NoServicePort)?,
             };
             assigned.insert(*port);
+            chosen.insert(*port);
         }
+        spec.assigned_ports = AssignedPorts(chosen);
         Ok(())
     }
 

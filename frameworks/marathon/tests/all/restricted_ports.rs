@@ -136,3 +136,25 @@ fn assigned_service_port_stays_closed_unless_it_has_the_restrictions_of_the_rout
     assert_eq!(are_open(&[&[GROUP, HOST, LOGIN]]), [true, true]);
     assert_eq!(are_open(&[OFFICE, &[GROUP, HOST]]), [true, true]);
 }
+
+#[test]
+fn service_port_is_open_only_if_the_user_has_numbered_it() {
+    let service_ports = |scheduler: &mut Scheduler, app: Value| {
+        scheduler.put("/web", app);
+        let list = value(task_info(&scheduler.run_all().remove(0)).labels, SERVICE_PORTS);
+        scheduler.finish_deployment();
+        list
+    };
+    let numbered = |port: u16| {
+        let mut app = on_host(&[OFFICE, &[GROUP]]);
+        app["portDefinitions"] = json!([{"port": port}]);
+        app
+    };
+    let mut scheduler = Scheduler::new();
+    let unrestricted = json!({"cmd": "serve", "labels": to_json(&[&[GROUP]]), "portDefinitions": [{}]});
+    let assigned: u16 = service_ports(&mut scheduler, unrestricted).parse().unwrap();
+
+    // The update repeats the number that it has read.
+    assert_eq!(service_ports(&mut scheduler, numbered(assigned)), "0");
+    assert_eq!(service_ports(&mut scheduler, numbered(10_050)), "10050");
+}

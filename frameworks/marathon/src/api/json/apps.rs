@@ -112,6 +112,9 @@ impl<'a> SpecJson<'a> {
         if !spec.pins.is_empty() {
             spec.to_mut().pins.images.clear();
         }
+        if !spec.assigned_ports.is_empty() {
+            spec.to_mut().assigned_ports.0.clear();
+        }
         let residency =
             || json!({"relaunchEscalationTimeoutSeconds": 3600, "taskLostBehavior": "WAIT_FOREVER"});
         SpecJson { ports, uris, residency: spec.is_resident().then(residency), spec }

@@ -68,5 +68,6 @@ fn compared_fields(spec: &Spec, count: Count) -> Value {
     let mut fields = serde_json::to_value(spec).unwrap_or_default();
     fields["instances"] = json!(count);
     fields[RESOLVED_FIELD].take();
+    fields["assignedPorts"].take();
     fields
 }

@@ -42,9 +42,10 @@ impl Spec {
             let mut numbers: Vec<u16> = self.service_ports().zip(self.app_ports()).map(number).collect();
             labels.insert(SERVICE_PORTS.to_owned(), list(&numbers));
 
-            // Traefik's restrictions don't apply to a service port, so it stays closed.
+            // Traefik's restrictions don't apply to a service port, so an assigned one stays closed.
             let routes = routing::labels::read(&labels, "*");
-            let bypasses = routes.bypassing_service_ports(&self.gateway_ports(0, &[]));
+            let mut bypasses = routes.bypassing_service_ports(&self.gateway_ports(0, &[]));
+            bypasses.retain(|port| self.assigned_ports.0.contains(port));
             numbers.iter_mut().filter(|number| bypasses.contains(number)).for_each(|number| *number = 0);
             labels.insert(SERVICE_PORTS.to_owned(), list(&numbers));
         }

@@ -9,8 +9,28 @@ use model::services::{PUBLISH_LABEL, STACK_LABEL, searches_stack};
 use model::virtual_addresses;
 use routing::default_route::DefaultRoutes;
 use routing::labels::{self, Exposures, PortChoice, TaskPort, TaskPorts};
+use serde::{Deserialize, Serialize};
 
 use super::{HealthCheck, Spec};
+
+/// The service ports of an app that Marathon has chosen. All values are equal, since a definition is the same one
+/// whether or not it repeats these numbers.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct AssignedPorts(pub(crate) BTreeSet<u16>);
+
+impl AssignedPorts {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl PartialEq for AssignedPorts {
+    fn eq(&self, _: &AssignedPorts) -> bool {
+        true
+    }
+}
+
+impl Eq for AssignedPorts {}
 
 impl Spec {
     /// Whether the app is a Compose service with a service address or a published port.

@@ -35,6 +35,7 @@ pub use container::{
     Container, ContainerType, Docker, Fetch, IpProtocol, Network, NetworkMode, Parameter, PortDefinition,
     PortMapping, Volume, VolumeMode,
 };
+pub use exposure::AssignedPorts;
 pub(crate) use exposure::exposes;
 pub use images::{Pins, WantedImage};
 pub use linux_info::{IpcInfo, IpcMode, LinuxInfo, Seccomp};
@@ -130,6 +131,9 @@ pub struct Spec {
     /// What its image names referred to. Stored, but not shown: strict clients fail on unknown keys.
     #[serde(rename = "resolvedImages", skip_serializing_if = "Pins::is_empty")]
     pub pins: Pins,
+    /// Stored, but not shown either.
+    #[serde(skip_serializing_if = "AssignedPorts::is_empty")]
+    pub assigned_ports: AssignedPorts,
 }
 
 impl Default for Spec {
@@ -168,6 +172,7 @@ impl Default for Spec {
             task_kill_grace_period_seconds: None,
             resource_limits: None,
             pins: Pins::default(),
+            assigned_ports: AssignedPorts::default(),
         }
     }
 }
