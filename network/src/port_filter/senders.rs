@@ -9,9 +9,13 @@
 //!
 //! An ingress on this host puts the client's address into the priority of its socket, which takes CAP_NET_ADMIN.
 
+use model::networks::Subnet;
 use model::networks::clients::{StandIn, private_ranges};
+use rustix::io::Errno;
 
+use crate::kernel::netlink::Netlink;
 use crate::kernel::nftables::{Hook, INET, Transaction, Verdict};
+use crate::kernel::routes;
 
 /// Before the masquerading of mapped ports.
 const PRIORITY: i32 = 95;
@@ -52,4 +56,14 @@ pub(super) fn translate(transaction: &mut Transaction<'_>) {
         .rule("leaving", |rule| rule.has_ttl(ttls).sent_by("lo").sent_to_any_port("direct").end(passed_on));
     transaction.base_chain("entering", "nat", Hook::Input, PRIORITY);
     transaction.rule("entering", |rule| rule.has_ttl(ttls).sent_to_any_port("direct").end(passed_on));
+}
+
+/// Lets tasks in the host's network reply to the stand-ins, also without a default route. Like packets to a VIP, the
+/// replies get another receiver before they leave.
+pub(super) fn add_route() -> Result<(), Errno> {
+    let socket = Netlink::route()?;
+    if routes::has_default(&routes::all(&socket)?) {
+        return Ok(());
+    }
+    routes::add_vip_route(&socket, Subnet::around(StandIn::CONNECTIONS.address, 24), None)
 }

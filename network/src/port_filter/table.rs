@@ -112,6 +112,10 @@ impl Tables {
             self.write(filter, &table, rules, Content::Main(denials))?;
             wanted_tables.insert(table);
         }
+        // Internal ports get no default routes.
+        if !rules.direct.is_subset(&rules.internal) {
+            senders::add_route()?;
+        }
         self.delete_others(filter, name, &wanted_tables)?;
         Ok(flaws)
     }

@@ -31,10 +31,10 @@ fn start_cluster(site: &Site) -> [FreshHost; 2] {
 }
 
 /// An app with one chosen port, in a network of this mode.
-fn app(host: &str, mode: &str, labels: &Value) -> Value {
+fn app(host: &FreshHost, mode: &str, labels: &Value) -> Value {
     let mut app = json!({
         "id": "web", "cmd": format!("{SCRIPT} $PORT0"), "cpus": 0.1, "mem": 32, "labels": labels,
-        "networks": [{"mode": mode}], "constraints": [["hostname", "IS", host]], "taskKillGracePeriodSeconds": 1,
+        "networks": [{"mode": mode}], "constraints": [["hostname", "IS", host.network.ip]], "taskKillGracePeriodSeconds": 1,
     });
     if mode != "host" {
         app["container"] = json!({"type": "MESOS", "portMappings": [{"containerPort": 0, "hostPort": 0}]});
@@ -44,7 +44,7 @@ fn app(host: &str, mode: &str, labels: &Value) -> Value {
 
 fn create(site: &Site, definition: &Value) {
     std::fs::write(site.user.path("definition.json"), definition.to_string()).or_fail("definition.json");
-    site.user.run("tepui app create definition.json");
+    site.user.run("tepui app create definition.json --timeout=2mins");
 }
 
 /// Waits until a request with these arguments of curl gets a page, and returns its addresses in their IPv4 form.
@@ -67,7 +67,7 @@ fn public_clients_never_appear_with_a_private_address() {
     site.user.run("tepui network create blue --subnet=10.7.0.0/24");
 
     for (host, mode) in [(&server, "container"), (&agent, "container"), (&server, "host"), (&agent, "host")] {
-        let mut app = app(&host.run("hostname"), mode, &labels);
+        let mut app = app(host, mode, &labels);
         if mode == "container" {
             app["networks"][0]["name"] = json!("blue");
             app["container"]["portMappings"][0]["labels"] = json!({model::services::PUBLISH_LABEL: "3000"});
@@ -120,9 +120,9 @@ fn chosen_ports_behind_a_restricted_route_admit_only_the_cluster() {
         "name": "web", "exec": {"command": {"shell": format!("{SCRIPT} $ENDPOINT_WEB")}}, "labels": labels,
         "resources": {"cpus": 0.1, "mem": 32}, "endpoints": [{"name": "web", "hostPort": 0}],
         "lifecycle": {"killGracePeriodSeconds": 1},
-    }], "scheduling": {"placement": {"constraints": [{"fieldName": "hostname", "operator": "IS", "value": "h2"}]}}});
+    }], "scheduling": {"placement": {"constraints": [{"fieldName": "hostname", "operator": "IS", "value": agent.network.ip}]}}});
 
-    for definition in [app("h2", "container/bridge", &labels), app("h2", "host", &labels), pod] {
+    for definition in [app(&agent, "container/bridge", &labels), app(&agent, "host", &labels), pod] {
         let is_pod = definition["containers"].is_array();
         if is_pod {
             let request = site.api(&server, "/marathon/v2/pods").with("--data", &definition.to_string());
