@@ -28,6 +28,22 @@ pub fn has_url_credentials(text: &str) -> bool {
     hosts.any(|host| host.contains('@'))
 }
 
+/// The passwords in MySQL's `-pPASSWORD` and curl's `-u USER:PASSWORD`, which health checks often have.
+fn passwords_in_short_options<'a>(words: &[&'a str]) -> Vec<&'a str> {
+    let runs = |program: &str| words.iter().any(|word| word.contains(program));
+    let mut passwords = Vec::new();
+    if runs("mysql") || runs("mariadb") {
+        passwords.extend(words.iter().filter_map(|word| word.strip_prefix("-p")));
+    }
+    if runs("curl") {
+        let logins = words.windows(2).filter(|pair| matches!(pair[0], "-u" | "--user"));
+        passwords.extend(logins.filter_map(|pair| Some(pair[1].split_once(':')?.1)));
+    }
+
+    passwords.retain(|password| !password.trim_start_matches(['"', '\'']).starts_with('$'));
+    passwords
+}
+
 /// The texts of one definition that may be masked.
 #[derive(Default, Debug)]
 pub struct PrivateTexts<'a> {
@@ -102,10 +118,8 @@ impl<'a> PrivateTexts<'a> {
         let options = options.filter(|(_, value)| !value.starts_with('$'));
 
         let secrets = self.values().chain(options).filter(|(name, _)| is_secret(name));
-        secrets
-            .map(|(_, value)| value.to_owned())
-            .filter(|value| value.len() >= MIN_PASSWORD_LENGTH)
-            .collect()
+        let secrets = secrets.map(|(_, value)| value).chain(passwords_in_short_options(&words));
+        secrets.map(str::to_owned).filter(|value| value.len() >= MIN_PASSWORD_LENGTH).collect()
     }
 
     fn add_command_info(&mut self, command: &'a mut v1::CommandInfo) {
@@ -189,6 +203,23 @@ mod tests {
         texts.mask();
         assert_eq!([password, mode], [MASK.to_owned(), format!("MODE={MASK}")]);
         commands
+    }
+
+    #[test]
+    fn short_options_of_health_checks_are_masked() {
+        for (command, is_masked) in [
+            ("mysqladmin ping -ptangerine", true),
+            ("curl -u elastic:tangerine localhost", true),
+            ("mysqladmin ping -p$MYSQL_PASSWORD", false),
+            ("find / -printf x", false),
+        ] {
+            let mut text = command.to_owned();
+            let mut texts = PrivateTexts::default();
+            texts.add_commands([&mut text]);
+
+            texts.mask();
+            assert_eq!(text == MASK, is_masked, "{command}");
+        }
     }
 
     #[test]
