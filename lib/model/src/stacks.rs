@@ -329,7 +329,7 @@ pub enum StackChange {
     ConfirmRelease(u64),
     /// Protects the release with this number, its images and its file copies from eviction while the lease lasts.
     HoldRelease(u64),
-    /// Removes all releases, and [`StackSettings::inputs`].
+    /// Removes all releases, the claims and [`StackSettings::inputs`].
     DropReleases,
     /// Records a failure with this message, and keeps the lease. The next `Begin` starts a new entry, for the rollback.
     RecordFailure(String),

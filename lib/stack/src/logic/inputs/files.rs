@@ -71,8 +71,9 @@ pub(super) fn check(
     }
 }
 
-/// After `down` there is no definition to compare with, but the record has the stack's `volumes`.
-pub(super) fn check_after_down(
+/// After `down` or a rename there is no definition to compare with. `volumes` are those of the stack that no deployed app
+/// goes on mounting.
+pub(super) fn check_new_services(
     project: &Project,
     services: &[Service<'_>],
     volumes: &BTreeSet<String>,
@@ -80,7 +81,7 @@ pub(super) fn check_after_down(
     findings: &mut Findings,
 ) {
     let Some(file) = forgotten(project, last).pop() else { return };
-    if services.iter().any(|service| service.deployed.is_some()) {
+    if !services.iter().any(|service| service.is_replaced && service.deployed.is_none()) {
         return;
     }
 

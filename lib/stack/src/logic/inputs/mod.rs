@@ -20,6 +20,7 @@ use compose::{Project, VariableUse};
 use model::stack_inputs::StackInputs;
 use model::stacks::find_other;
 
+pub use guards::{count as count_guards, has_opened};
 pub use record::merge;
 pub use variables::find_unset_in_files;
 
@@ -68,8 +69,12 @@ pub fn check(
     }
     files::check(project, &services, &last, findings);
     if let Some(record) = &facts.record {
-        let volumes = &record.settings.volumes & &facts.snapshot.volumes;
-        files::check_after_down(project, &services, &volumes, &last, findings);
+        let mut volumes = &record.settings.volumes & &facts.snapshot.volumes;
+        let staying = facts.snapshot.objects.iter().filter(|(key, _)| !plan.removal.deleted.contains(*key));
+        for path in staying.flat_map(|(_, deployed)| deployed.definition.named_volumes()) {
+            volumes.remove(&path);
+        }
+        files::check_new_services(project, &services, &volumes, &last, findings);
     }
     guards::check(project, &services, &last, findings);
 

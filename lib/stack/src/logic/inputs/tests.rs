@@ -276,6 +276,15 @@ fn edit_of_the_env_file_returns_to_any_default_but_a_password() {
 }
 
 #[test]
+fn pipeline_that_loses_its_password_gets_no_default() {
+    let fresh =
+        Checkout::new(&app("image: a, environment: ['P=${DB_PASSWORD:-dev}', 'A=${GIT_AUTHOR:-unknown}']"));
+    let last = fresh.shell("DB_PASSWORD", "tangerine").shell("GIT_AUTHOR", "ana");
+
+    assert_eq!(refused(&last, &fresh), "unset:DB_PASSWORD");
+}
+
+#[test]
 fn database_stays_on_its_volume() {
     let by_name = "services: {app: {image: a, volumes: ['data:/data']}}\nvolumes: {data: {external: true, name: '${X:-dev}'}}";
     for yaml in [app("image: a, volumes: ['${X:-dev}:/data']"), by_name.to_owned()] {

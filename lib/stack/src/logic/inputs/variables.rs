@@ -96,7 +96,7 @@ pub fn find_unset_in_files<'a>(
 
 /// Whether a variable had a value, and nothing safe stands in for it. A default does for a variable of the shell, since
 /// those differ from one command to the next, and where the user has removed it from the very env file of the last deploy.
-/// A password is not given up that way: its line may just be misspelt.
+/// A password is given up in neither way: its line may be misspelt, or a pipeline may have lost its secret.
 pub(super) fn is_lost(
     found: &VariableUse,
     project: &Project,
@@ -110,8 +110,13 @@ pub(super) fn is_lost(
     }
 
     let had_password = last.passwords.contains(&id);
+    if env_file.is_empty() {
+        // Other names, such as GIT_AUTHOR, only resemble those of passwords.
+        return ["PASSWORD", "SECRET"].iter().any(|word| found.name.to_ascii_uppercase().contains(word));
+    }
+
     let is_removed = is_same_checkout && project.inputs.env_files.contains(env_file) && !had_password;
-    !env_file.is_empty() && !is_removed && effects::is_critical(found, had_password)
+    !is_removed && effects::is_critical(found, had_password)
 }
 
 /// Whether a service would lack a variable that it has, or may have had before `down`.

@@ -4,6 +4,7 @@ pub mod addresses;
 pub mod default_route;
 pub mod firewall;
 pub mod networks;
+pub mod openings;
 pub mod port_holders;
 pub mod port_limits;
 pub mod ports;

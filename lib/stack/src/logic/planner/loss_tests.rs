@@ -139,3 +139,16 @@ fn preview_gets_its_own_volume_but_a_renamed_project_does_not() {
     cluster.facts.snapshot.objects.clear();
     assert!(is_refused(&mut cluster, &Options::default()));
 }
+
+#[test]
+fn misspelt_mount_point_does_not_hide_the_data_of_an_image() {
+    let image = json!({"image": {"digest": "sha256:1", "platform": "linux/amd64", "volumes": ["/films"]}});
+    let refusal = |yaml: &str| {
+        let mut cluster = Cluster::running(PLAYER);
+        cluster.registry = view(&image);
+        errors(&cluster.plan(&yaml.replace("app:1", "app:2"), &Options::default()).unwrap().1)
+    };
+
+    assert_eq!(refusal(PLAYER), "");
+    assert!(refusal(&PLAYER.replace(":/films", ":/flims")).contains("--accept=volume:/shop/library"));
+}

@@ -40,7 +40,8 @@ use crate::logic::images::{pull_secret, separate_jobs};
 use crate::logic::inputs;
 use crate::logic::network::default_route::{Assignment, shadowing};
 use crate::logic::network::{
-    addresses, firewall, networks, port_limits, ports, real_ports, rivals, routes, separation, subnet,
+    addresses, firewall, networks, openings, port_limits, ports, real_ports, rivals, routes, separation,
+    subnet,
 };
 use crate::logic::placement::hosts::Hosts;
 use crate::logic::placement::{self, capacity, requirements};
@@ -88,6 +89,7 @@ pub fn plan(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Fi
         routes::announce(stand_in, &mut plan, snapshot, &mut findings);
     }
     rivals::check(facts, &plan, &mut findings)?;
+    openings::check(&plan, snapshot, matches!(source, Source::Release(_)), &mut findings);
     shadowing::check(facts, &plan, &mut findings)?;
     privileges::check(facts, &plan, &mut findings)?;
     inputs::check(facts, source.project(), &mut plan, &options, &mut findings);

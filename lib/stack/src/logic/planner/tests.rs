@@ -26,7 +26,7 @@ const SHOP: &str =
 pub(super) struct Cluster {
     pub(super) facts: Facts,
     asked: Vec<&'static str>,
-    registry: Resolution,
+    pub(super) registry: Resolution,
     marathon: fn(&DryRun) -> Result<Replies, DiskFull>,
 }
 

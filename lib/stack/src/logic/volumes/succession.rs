@@ -11,6 +11,7 @@ use routing::warning::RouteWarning;
 use super::records::TrashedCopy;
 use crate::logic::planner::facts::{Facts, Step};
 use crate::logic::planner::findings::Findings;
+use crate::logic::planner::losses::LossKind;
 use crate::logic::planner::removal::Stop;
 use crate::logic::planner::snapshot::{Deployed, Key, Snapshot};
 
@@ -113,6 +114,7 @@ pub fn note_volumes(facts: &Facts, stack: &Stack, findings: &mut Findings) -> St
 
     note_unmounted(stack, snapshot, &holdings, findings);
     note_trashed(stack, &holdings, findings);
+    check_mount_points(stack, snapshot, findings);
     Ok(())
 }
 
@@ -133,6 +135,33 @@ fn note_unmounted(stack: &Stack, snapshot: &Snapshot, holdings: &Holdings, findi
                 text += &advise_on_successor(&path, &format!("/{new_name}"), holdings);
             }
             findings.notes.push(object.location.problem(text));
+        }
+    }
+}
+
+/// Reports a volume that moves away from its image's data directory, as after a typo in its mount point. An empty
+/// anonymous volume would take its place.
+fn check_mount_points(stack: &Stack, snapshot: &Snapshot, findings: &mut Findings) {
+    let is_anonymous = |name: &str| replica_of(name).is_some();
+    for object in &stack.objects {
+        let Some(old) = snapshot.find(object).map(|deployed| &deployed.definition) else { continue };
+        let mounts = object.definition.volumes();
+        for old_mount in old.volumes() {
+            let Some(name) = old_mount.external_name().filter(|name| !is_anonymous(name)) else { continue };
+            let is_mounted = mounts.iter().any(|mount| mount.external_name() == Some(name));
+            let is_displaced = mounts.iter().any(|mount| {
+                mount.container_path == old_mount.container_path
+                    && mount.external_name().is_some_and(is_anonymous)
+            });
+
+            if is_mounted && is_displaced {
+                let directory = old_mount.container_path.as_str();
+                let text = format!(
+                    "{} would find an empty volume at {directory}, where its image keeps its data; mount /{name} there, as before",
+                    object.id
+                );
+                findings.add_loss(LossKind::Volume, format!("/{name}"), object.location.problem(text));
+            }
         }
     }
 }
