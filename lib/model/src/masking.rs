@@ -28,7 +28,7 @@ pub fn has_url_credentials(text: &str) -> bool {
     hosts.any(|host| host.contains('@'))
 }
 
-/// The passwords in MySQL's `-pPASSWORD` and curl's `-u USER:PASSWORD`, which health checks often have.
+/// The passwords in MySQL's `-pPASSWORD` and curl's `-u USER:PASSWORD`.
 fn passwords_in_short_options<'a>(words: &[&'a str]) -> Vec<&'a str> {
     let runs = |program: &str| words.iter().any(|word| word.contains(program));
     let mut passwords = Vec::new();
@@ -51,6 +51,7 @@ pub struct PrivateTexts<'a> {
     /// Variables in the form `NAME=value`.
     assignments: Vec<&'a mut String>,
     commands: Vec<&'a mut String>,
+    checks: Vec<&'a mut String>,
 }
 
 impl<'a> PrivateTexts<'a> {
@@ -64,21 +65,28 @@ impl<'a> PrivateTexts<'a> {
         self.commands.extend(texts);
     }
 
+    /// Adds the command of a health check. It is always masked, since it often logs in to its service.
+    pub fn add_check(&mut self, texts: impl IntoIterator<Item = &'a mut String>) {
+        self.checks.extend(texts.into_iter().filter(|text| !text.is_empty()));
+    }
+
     /// Adds an option of `docker run`, if it can contain a password.
     pub fn add_parameter(&mut self, key: &str, value: &'a mut String) {
         match crate::docker::option_name(key).as_str() {
             "env" => self.assignments.push(value),
-            "entrypoint" | "health-cmd" | "log-opt" => self.commands.push(value),
+            "entrypoint" | "log-opt" => self.commands.push(value),
+            "health-cmd" => self.checks.push(value),
             _ => {}
         }
     }
 
     /// Whether a text has been masked, so that the definition must not be deployed.
     pub fn has_mask(&self) -> bool {
-        self.values().any(|(_, value)| value == MASK) || self.commands.iter().any(|text| **text == MASK)
+        self.values().any(|(_, value)| value == MASK)
+            || self.commands.iter().chain(&self.checks).any(|text| **text == MASK)
     }
 
-    /// Masks all variables, and each command that contains a password.
+    /// Masks all variables and checks, and each command that contains a password.
     pub fn mask(self) {
         let passwords = self.passwords();
         for text in self.commands {
@@ -87,7 +95,7 @@ impl<'a> PrivateTexts<'a> {
             }
         }
 
-        for (_, value) in self.variables {
+        for value in self.variables.into_iter().map(|(_, value)| value).chain(self.checks) {
             MASK.clone_into(value);
         }
         for text in self.assignments {
@@ -206,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn short_options_of_health_checks_are_masked() {
+    fn passwords_in_short_options_are_masked() {
         for (command, is_masked) in [
             ("mysqladmin ping -ptangerine", true),
             ("curl -u elastic:tangerine localhost", true),

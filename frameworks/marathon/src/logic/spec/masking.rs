@@ -27,7 +27,7 @@ impl Spec {
             // Load balancers that read as viewers need the paths of checks.
             texts.add_commands(check.path.iter_mut().filter(|path| path.contains('?')));
             if let Some(command) = &mut check.command {
-                texts.add_commands([&mut command.value].into_iter().chain(&mut command.arguments));
+                texts.add_check([&mut command.value].into_iter().chain(&mut command.arguments));
             }
         }
 
