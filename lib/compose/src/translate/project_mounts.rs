@@ -209,12 +209,6 @@ impl Builder<'_> {
         }
 
         let directory = large_directory::describe(service, self.index, mount, payload, &covered);
-        if directory.deployed.is_none() {
-            let readers =
-                "everyone with `view` on the stack can download; only secrets and env files are left out";
-            service
-                .note(mount.node, &format!("{shown} is large, so it is stored as an image, which {readers}"));
-        }
 
         let prefix = if directory.is_copied { SOURCE_PREFIX } else { "" };
         let volume = definition::Volume::at(&format!("{prefix}{}", mount.target), false);
