@@ -75,8 +75,8 @@ impl PathWriter<'_> {
     pub fn describe_clash(&self, id: &str, path: &str) -> String {
         let PathWriter { stack, id: running, .. } = self;
         format!(
-            "the stack {stack} still writes {path}, and {id} beside its {running} can corrupt that data; first run \
-             `tepui compose -p {stack} stop`, or mount another path"
+            "the stack {stack} still writes {path}, and {id} beside its {running} can corrupt that data; mount another \
+             path, or to replace {stack}, first run `tepui compose -p {stack} stop`"
         )
     }
 

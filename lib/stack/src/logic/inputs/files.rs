@@ -26,22 +26,27 @@ pub fn forgotten<'a>(project: &Project, last: &'a StackInputs) -> Vec<&'a str> {
     last.files.iter().filter(|file| !files.contains(*file)).map(String::as_str).collect()
 }
 
+/// The end of a refusal, if there are [`forgotten`] files.
+fn describe_forgotten(project: &Project, last: &StackInputs) -> Option<String> {
+    let files = forgotten(project, last);
+    let list = files.join(" and ");
+    (!files.is_empty())
+        .then(|| format!("and the command lacks {list} of the last deploy; give all files with -f"))
+}
+
 pub(super) fn check(
     project: &Project,
     services: &[Service<'_>],
     last: &StackInputs,
     findings: &mut Findings,
 ) {
-    let Some(file) = forgotten(project, last).pop() else { return };
+    let Some(cause) = describe_forgotten(project, last) else { return };
 
     for service in services.iter().filter(|service| service.is_replaced) {
         let Some(old) = service.deployed else { continue };
         let new = &service.object.definition;
         let problem = |what: String| {
-            let message = format!(
-                "{} would lose {what}, and the file {file} of the last deploy is missing; add it with -f",
-                service.name
-            );
+            let message = format!("{} would lose {what}, {cause}", service.name);
             service.object.location.problem(message)
         };
 
@@ -80,7 +85,7 @@ pub(super) fn check_new_services(
     last: &StackInputs,
     findings: &mut Findings,
 ) {
-    let Some(file) = forgotten(project, last).pop() else { return };
+    let Some(cause) = describe_forgotten(project, last) else { return };
     if !services.iter().any(|service| service.is_replaced && service.deployed.is_none()) {
         return;
     }
@@ -90,9 +95,7 @@ pub(super) fn check_new_services(
     for path in
         volumes.difference(&mounted).filter(|path| !is_project_volume(path) && replica_of(path).is_none())
     {
-        let message = format!(
-            "no service would mount the volume {path}, and the file {file} of the last deploy is missing; add it with -f"
-        );
+        let message = format!("no service would mount the volume {path}, {cause}");
         findings.add_loss(LossKind::Volume, path, Location::default().problem(message));
     }
 }

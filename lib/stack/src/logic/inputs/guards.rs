@@ -22,8 +22,9 @@ pub(super) fn check(
     last: &StackInputs,
     findings: &mut Findings,
 ) {
+    let missing_files = Vec::from_iter(last.files.difference(&project.inputs.files).map(String::as_str));
     let missing_file =
-        last.files.difference(&project.inputs.files).next().map(|file| format!("the file {file}"));
+        (!missing_files.is_empty()).then(|| format!("the file {}", missing_files.join(" or ")));
     // Each checkout may have an override file of its own, and a new port is a common edit.
     let has_forgotten_file = !files::forgotten(project, last).into_iter().all(files::is_override);
 

@@ -44,7 +44,11 @@ pub(super) fn check(
             if file.variables.is_none() && service.is_replaced {
                 let names = last.optional_passwords.get(&file.name).into_iter().flatten();
                 for name in names.filter(|name| is_dropped(name, service)) {
-                    losses.entry(name).or_insert_with(|| file.at.problem(describe(name, &file.name)));
+                    let message = format!(
+                        "{} is missing, which had {name} at the last deploy; supply that file",
+                        file.name
+                    );
+                    losses.entry(name).or_insert_with(|| file.at.problem(message));
                 }
             }
         }

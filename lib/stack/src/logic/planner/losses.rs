@@ -104,7 +104,9 @@ impl FromStr for Accepted {
                     "expected KIND:SUBJECT as the refusal has printed it, such as port:3000; the kinds are {names}"
                 ));
             };
+            // The shell completes a directory with a slash.
             accepted.items.insert(kind.item(subject));
+            accepted.items.insert(kind.item(subject.trim_end_matches('/')));
         }
         Ok(accepted)
     }
