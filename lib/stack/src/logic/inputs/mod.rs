@@ -64,9 +64,7 @@ pub fn check(
     let services = services(facts, project, plan, options);
     let last = recorded(facts).cloned().unwrap_or_else(|| record::infer(project, &services));
     variables::check(project, &services, &last, findings);
-    if is_same_checkout(facts) {
-        variables::check_env_file(project, &services, &last, findings);
-    }
+    variables::check_env_file(project, &services, &last, findings);
     files::check(project, &services, &last, findings);
     if let Some(record) = &facts.record {
         let mut volumes = &record.settings.volumes & &facts.snapshot.volumes;
@@ -84,10 +82,6 @@ pub fn check(
     plan.inputs = record::fit(next);
 }
 
-fn is_same_checkout(facts: &Facts) -> bool {
-    facts.record.as_ref().is_some_and(|record| record.origin.directory == facts.origin.directory)
-}
-
 /// The inputs in the stack's record, unless they are those of another project.
 fn recorded(facts: &Facts) -> Option<&StackInputs> {
     let record = facts.record.as_ref()?;
@@ -102,6 +96,8 @@ fn services<'a>(
     options: &Options,
 ) -> Vec<Service<'a>> {
     let building = &options.building;
+    let is_same_checkout =
+        facts.record.as_ref().is_some_and(|record| record.origin.directory == facts.origin.directory);
     let mut services = Vec::new();
     for name in project.services.keys() {
         let ids = ids(&plan.stack.name, name);
@@ -125,7 +121,7 @@ fn services<'a>(
             is_applied,
             is_replaced: is_one_off || action.replaces(),
             is_one_off,
-            is_same_checkout: is_same_checkout(facts),
+            is_same_checkout,
             uses: project.variable_uses(name).into_iter().filter(|found| found.key != "build").collect(),
             build_uses: build_uses.filter(|found| found.key == "build").collect(),
         });

@@ -438,7 +438,8 @@ fn forgotten_env_file_is_not_replaced_by_that_for_development() {
     assert_eq!(cluster.plan(&edited(&fresh.env("SECRET=a"))).1, "");
 
     cluster.0.origin.directory = "/another/laptop".to_owned();
-    assert_eq!(cluster.deploy(&fresh), "");
+    assert_eq!(cluster.deploy(&fresh), "unset:SECRET");
+    assert_eq!(cluster.deploy(&edited(&fresh.env("SECRET=a"))), "");
 }
 
 #[test]

@@ -59,7 +59,8 @@ pub(super) fn check(
     }
 }
 
-/// Reports the critical variables that would come from `.env`, because the checkout's `--env_file` is forgotten.
+/// Reports the critical variables that would come from `.env`, because `--env_file` is forgotten. Another checkout may
+/// well have the same values in that file, so there only a change of what is deployed counts.
 pub(super) fn check_env_file(
     project: &Project,
     services: &[Service<'_>],
@@ -67,7 +68,10 @@ pub(super) fn check_env_file(
     findings: &mut Findings,
 ) {
     let is_missing = |file: &&String| !file.is_empty() && !project.inputs.env_files.contains(*file);
-    for service in services.iter().filter(|service| service.is_replaced) {
+    let is_judged = |service: &&Service<'_>| {
+        service.is_replaced && (service.is_same_checkout || service.deployed.is_some())
+    };
+    for service in services.iter().filter(is_judged) {
         for found in service.uses.iter().filter(|found| found.env_file == ".env") {
             if let Some(file) = last.variables.get(&found.id()).filter(is_missing)
                 && effects::is_critical(found, last.passwords.contains(&found.id()))

@@ -5,6 +5,7 @@ use model::stacks::{StackRecord, StackSettings};
 use model::volumes::{ListedVolume, VolumeRecord};
 use serde_json::{Value, json};
 
+use super::dry_run::Replies;
 use super::options::Options;
 use super::tests::{Cluster, errors};
 use crate::fixtures;
@@ -146,6 +147,10 @@ fn misspelt_mount_point_does_not_hide_the_data_of_an_image() {
     let refusal = |yaml: &str| {
         let mut cluster = Cluster::running(PLAYER);
         cluster.registry = view(&image);
+        cluster.marathon = |_| {
+            let diff = json!({"apps": [{"changes": [{"field": "container"}]}]});
+            Ok(Replies { workloads: Ok(view(&diff)), jobs: Vec::new() })
+        };
         errors(&cluster.plan(&yaml.replace("app:1", "app:2"), &Options::default()).unwrap().1)
     };
 

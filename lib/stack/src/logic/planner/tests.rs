@@ -27,7 +27,7 @@ pub(super) struct Cluster {
     pub(super) facts: Facts,
     asked: Vec<&'static str>,
     pub(super) registry: Resolution,
-    marathon: fn(&DryRun) -> Result<Replies, DiskFull>,
+    pub(super) marathon: fn(&DryRun) -> Result<Replies, DiskFull>,
 }
 
 fn find_no_changes(run: &DryRun) -> Result<Replies, DiskFull> {

@@ -12,6 +12,7 @@ use super::records::TrashedCopy;
 use crate::logic::planner::facts::{Facts, Step};
 use crate::logic::planner::findings::Findings;
 use crate::logic::planner::losses::LossKind;
+use crate::logic::planner::plan::Plan;
 use crate::logic::planner::removal::Stop;
 use crate::logic::planner::snapshot::{Deployed, Key, Snapshot};
 
@@ -114,7 +115,6 @@ pub fn note_volumes(facts: &Facts, stack: &Stack, findings: &mut Findings) -> St
 
     note_unmounted(stack, snapshot, &holdings, findings);
     note_trashed(stack, &holdings, findings);
-    check_mount_points(stack, snapshot, findings);
     Ok(())
 }
 
@@ -139,22 +139,20 @@ fn note_unmounted(stack: &Stack, snapshot: &Snapshot, holdings: &Holdings, findi
     }
 }
 
-/// Reports a volume that moves away from its image's data directory, as after a typo in its mount point. An empty
-/// anonymous volume would take its place.
-fn check_mount_points(stack: &Stack, snapshot: &Snapshot, findings: &mut Findings) {
+/// Reports a volume that leaves its image's data directory, as after a typo in its mount point or with the wrong `-f`
+/// file. An empty anonymous volume would take its place.
+pub fn check_mount_points(plan: &Plan, snapshot: &Snapshot, findings: &mut Findings) {
     let is_anonymous = |name: &str| replica_of(name).is_some();
-    for object in &stack.objects {
+    for (object, _) in plan.steps().filter(|(_, action)| action.replaces()) {
         let Some(old) = snapshot.find(object).map(|deployed| &deployed.definition) else { continue };
-        let mounts = object.definition.volumes();
         for old_mount in old.volumes() {
             let Some(name) = old_mount.external_name().filter(|name| !is_anonymous(name)) else { continue };
-            let is_mounted = mounts.iter().any(|mount| mount.external_name() == Some(name));
-            let is_displaced = mounts.iter().any(|mount| {
+            let is_displaced = object.definition.volumes().iter().any(|mount| {
                 mount.container_path == old_mount.container_path
                     && mount.external_name().is_some_and(is_anonymous)
             });
 
-            if is_mounted && is_displaced {
+            if is_displaced {
                 let directory = old_mount.container_path.as_str();
                 let text = format!(
                     "{} would find an empty volume at {directory}, where its image keeps its data; mount /{name} there, as before",
