@@ -114,8 +114,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     let publishes = matches.get_flag("service_ports") || !additions.ports.is_empty();
     let project = Options { one_off: Some(additions), ..options.clone() };
 
+    let has_command = entrypoint.is_some() || !command.is_empty();
+
     // The standard output belongs to the command.
-    let prepared = print::as_notes(|| prepare(flags, project, &service, matches.get_flag("no_deps")))?;
+    let prepared =
+        print::as_notes(|| prepare(flags, project, &service, matches.get_flag("no_deps"), has_command))?;
     let Prepared { object, node } = match prepared {
         Ok(prepared) => prepared,
         Err(interrupted) => return Ok(interrupted),

@@ -41,6 +41,7 @@ pub(crate) fn prepare(
     project: compose::Options,
     service: &str,
     no_deps: bool,
+    has_command: bool,
 ) -> Result<Result<Prepared, ExitCode>, CommandError> {
     let named = vec![service.to_owned()];
     let is_name_implied = project.name.is_none();
@@ -60,6 +61,7 @@ pub(crate) fn prepare(
         selection,
         prune: false,
         is_one_off: true,
+        repeats_service: !has_command,
         is_name_implied,
         ..planning::read_options(flags)?
     };

@@ -8,12 +8,15 @@ use std::path::Path;
 use api::definition::Definition;
 use api::labels::{START_FIRST, UPDATE_ORDER_LABEL};
 use compose::stack::{Hazard, HazardKind};
+use compose::translate::ids;
+use model::replicas::replica_of;
 
 use super::findings::Findings;
 use super::losses::LossKind;
 use super::options::Options;
 use super::plan::Plan;
 use super::repeats::is_known;
+use super::snapshot::Snapshot;
 
 pub fn check(plan: &Plan, options: &Options, findings: &mut Findings) {
     for (problem, Hazard { kind, subject, advice }) in &plan.stack.hazards {
@@ -58,9 +61,37 @@ fn find_overlap(definition: &Definition) -> Option<String> {
     if definition.label(UPDATE_ORDER_LABEL) != Some(START_FIRST) || definition.count().number()? > 1 {
         return None;
     }
+    find_data_directory(definition)
+}
 
+/// Reports a `compose run` without a command beside the running service: a second database on the same files.
+pub fn check_one_off(plan: &Plan, snapshot: &Snapshot, options: &Options, findings: &mut Findings) {
+    if !options.repeats_service {
+        return;
+    }
+
+    let service_ids =
+        Vec::from_iter(options.selection.named.iter().flat_map(|name| ids(&plan.stack.name, name)));
+    for object in plan.stack.objects.iter().filter(|object| service_ids.contains(&object.id)) {
+        let is_running =
+            snapshot.find(object).is_some_and(|deployed| deployed.definition.count() != 0.into());
+        if is_running && let Some(directory) = find_data_directory(&object.definition) {
+            let id = &object.id;
+            let problem = object.location.problem(format!(
+                "{id} is running, and a second instance on its image's data directory {directory} corrupts a database; \
+                 give a command, or stop the service first"
+            ));
+            findings.add_loss(LossKind::Overlap, id, problem);
+        }
+    }
+}
+
+/// A VOLUME of the image that lies in a writable mount other than an anonymous volume.
+fn find_data_directory(definition: &Definition) -> Option<String> {
     let is_shared = |directory: &String| {
-        let mut writable = definition.volumes().iter().filter(|volume| volume.mode.as_str() == "RW");
+        let mut writable = definition.volumes().iter().filter(|volume| {
+            volume.mode.as_str() == "RW" && volume.external_name().and_then(replica_of).is_none()
+        });
         writable.any(|volume| Path::new(directory).starts_with(volume.container_path.as_str()))
     };
     definition.app()?.resolved_image(definition.image())?.volumes.into_iter().find(is_shared)
@@ -103,6 +134,27 @@ mod tests {
         let mut rollback = Plan { settings: accepted.settings, is_compose: true, ..Plan::default() };
         repeats::leave_out(&mut rollback, None, &Options::default(), &mut Findings::default());
         assert_eq!(errors(&plan(&rollback.settings, &Options::default()).1), "");
+    }
+
+    #[test]
+    fn a_run_without_a_command_starts_no_second_database() {
+        let app = |instances: u32| {
+            let container =
+                json!({"docker": {"image": "db"}, "volumes": [{"containerPath": "/db", "mode": "RW"}]});
+            json!([{"id": "/shop/db", "instances": instances, "container": container}])
+        };
+        let mut plan = Plan { stack: stack(app(1)), ..Plan::default() };
+        let image = client::view(&json!({"volumes": ["/db"]}));
+        plan.stack.objects[0].definition.app_mut().unwrap().set_resolved_image("db", &image);
+
+        for (instances, repeats_service, losses) in [(1, true, 1), (1, false, 0), (0, true, 0)] {
+            let mut options = Options { repeats_service, ..Options::default() };
+            options.selection.named.push("db".to_owned());
+            let mut findings = Findings::default();
+
+            check_one_off(&plan, &crate::fixtures::snapshot(app(instances)), &options, &mut findings);
+            assert_eq!(findings.losses.len(), losses);
+        }
     }
 
     #[test]

@@ -28,6 +28,8 @@ pub struct Options {
     pub building: Building,
     /// The plan is for `compose run` of the named service.
     pub is_one_off: bool,
+    /// That run has no command of its own, and so starts the service once more.
+    pub repeats_service: bool,
     /// See [`compose::translate::Options::is_for_removal`].
     pub is_for_removal: bool,
     /// There is no `-p`, which the user may have forgotten.

@@ -82,6 +82,7 @@ pub fn plan(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Fi
     port_limits::note(&plan, snapshot, agents, &mut findings);
     succession::note_volumes(facts, &plan.stack, &mut findings)?;
     succession::check_mount_points(&plan, snapshot, &mut findings);
+    hazards::check_one_off(&plan, snapshot, &options, &mut findings);
     namesakes::check(facts, source, &mut plan, &options, &mut findings)?;
     plan::check_deployments(&plan, snapshot, &mut findings);
     separation::complete(&mut plan, snapshot, agents, &mut findings);
