@@ -7,6 +7,7 @@ use model::overview::FieldChange;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use model::masking::PrivateTexts;
 pub use model::masking::{MASK, is_secret};
 
 /// Whether a value contains a URL with credentials, such as `postgres://user:password@host/path`.
@@ -17,6 +18,17 @@ pub fn has_credentials(value: &Value) -> bool {
 
 fn has_password_option(value: &Value) -> bool {
     value.to_string().to_ascii_lowercase().contains("password=")
+}
+
+/// Whether a command, or a list of arguments, has what looks like a password, as in `--requirepass VALUE`.
+pub fn has_password_argument(command: &Value) -> bool {
+    let words = command.as_array().map_or(std::slice::from_ref(command), Vec::as_slice);
+    let mut words: Vec<String> = words.iter().filter_map(Value::as_str).map(str::to_owned).collect();
+
+    let mut texts = PrivateTexts::default();
+    texts.add_commands(&mut words);
+    texts.mask();
+    words.iter().any(|word| word == MASK)
 }
 
 /// Whether a text has an entry of `htpasswd`, as the ingress labels for basic authentication do.
@@ -38,6 +50,7 @@ pub fn is_secret_change(change: &FieldChange) -> bool {
         || change.field.starts_with("environmentVariables")
         || has_password_option(&change.old)
         || has_password_option(&change.new)
+        || (change.field == "args" && [&change.old, &change.new].into_iter().any(has_password_argument))
         || has_password_hashes(change)
 }
 

@@ -1,7 +1,9 @@
-//! Reports the passwords and the data that services would lose because a Compose file is left out.
+//! Reports the passwords, the routes and the data that services would lose because a Compose file is left out.
 
 use std::collections::BTreeSet;
 
+use api::definition::Definition;
+use client::masking::has_password_argument;
 use compose::{Location, Project};
 use model::project_files::is_project_volume;
 use model::replicas::replica_of;
@@ -9,6 +11,7 @@ use model::stack_inputs::StackInputs;
 
 use super::variables::is_lost;
 use super::{Service, effects};
+use crate::logic::network::routes::routes_of;
 use crate::logic::planner::findings::Findings;
 use crate::logic::planner::losses::LossKind;
 
@@ -65,6 +68,20 @@ pub(super) fn check(
             {
                 findings.add_loss(LossKind::Unset, &name, problem(format!("the value of {name}")));
             }
+        }
+
+        let has_password = |definition: &Definition| has_password_argument(&definition.to_json()["args"]);
+        if has_password(old) && !has_password(new) {
+            findings.add_loss(
+                LossKind::Open,
+                service.name,
+                problem("the password in its command".to_owned()),
+            );
+        }
+
+        let has_route = |definition| routes_of(definition).iter().any(|task| !task.http.is_empty());
+        if has_route(old) && !has_route(new) {
+            findings.add_loss(LossKind::Host, service.name, problem("its routes".to_owned()));
         }
 
         // A project's directory is often mounted only for development.

@@ -285,6 +285,16 @@ fn pipeline_that_loses_its_password_gets_no_default() {
 }
 
 #[test]
+fn misspelt_variable_does_not_empty_a_password() {
+    let last = Checkout::new(&app(DB)).env("SECRET=tangerine");
+
+    assert_eq!(
+        refused(&last, &last.file("compose.yaml", &app(&DB.replace("SECRET", "SECRT")))),
+        "unset:SECRT"
+    );
+}
+
+#[test]
 fn database_stays_on_its_volume() {
     let by_name = "services: {app: {image: a, volumes: ['data:/data']}}\nvolumes: {data: {external: true, name: '${X:-dev}'}}";
     for yaml in [app("image: a, volumes: ['${X:-dev}:/data']"), by_name.to_owned()] {
@@ -448,6 +458,8 @@ fn forgotten_file_costs_no_password_and_no_data() {
     for (keys, expected) in [
         ("environment: {PASSWORD: tangerine}", "unset:PASSWORD"),
         ("volumes: ['prod:/data']", "volume:/shop/prod"),
+        ("command: [redis-server, --requirepass, tangerine]", "open:app"),
+        ("expose: [80], labels: {traefik.http.routers.a.rule: 'Host(`a.example`)'}", "host:app"),
         ("environment: {LOG: debug}, volumes: ['./src:/src']", ""),
     ] {
         let fresh = fresh.file("src/main.py", "");

@@ -40,6 +40,13 @@ pub(super) fn check(
             losses.entry(&found.name).or_insert_with(|| found.at.problem(message));
         }
 
+        for found in service.uses.iter().filter(|found| empties_password(found, service)) {
+            let VariableUse { name, entry, .. } = found;
+            let message =
+                format!("the variable {name} is not set, so {} would lose its {entry}; set it", service.name);
+            losses.entry(name).or_insert_with(|| found.at.problem(message));
+        }
+
         for file in project.inputs.optional_env_files.iter().filter(|file| file.service == service.name) {
             if file.variables.is_none() && service.is_replaced {
                 let names = last.optional_passwords.get(&file.name).into_iter().flatten();
@@ -125,6 +132,20 @@ pub(super) fn is_lost(
 
     let is_removed = is_same_checkout && project.inputs.env_files.contains(env_file) && !had_password;
     !is_removed && effects::is_critical(found, had_password)
+}
+
+/// Whether an unset variable empties a deployed password. It need not have had a value: its name may be misspelt.
+fn empties_password(found: &VariableUse, service: &Service<'_>) -> bool {
+    let is_unset = found.value.is_none() && found.default.is_none();
+    if !is_unset || found.key != "environment" || !service.is_replaced {
+        return false;
+    }
+
+    let value = |definition| effects::environment(definition).remove(&found.entry).unwrap_or_default();
+    let old = service.deployed.map(value).unwrap_or_default();
+    !old.is_empty()
+        && effects::is_password(&found.entry, &old)
+        && value(&service.object.definition).is_empty()
 }
 
 /// Whether a service would lack a variable that it has, or may have had before `down`.

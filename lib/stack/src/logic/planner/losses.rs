@@ -12,7 +12,7 @@ use super::findings::Findings;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum LossKind {
-    /// Another stack would lose a host name. The subject is that name.
+    /// A stack would lose a host name. The subject is that name, or the service that loses all of its own.
     Host,
     /// A service would not get a port that it asks for. The subject is its number.
     Port,
