@@ -82,7 +82,7 @@ fn of_end(end: &str) -> Option<&'static str> {
         "registry_mirrors" | "registry_token_services" => "REGISTRY=HOST,…",
         "zone_resolvers" => "DOMAIN=IP;…",
         "weights" => "ROLE=WEIGHT,…",
-        "credentials" => "USER:PASSWORD",
+        "credentials" | "zk_auth" => "USER:PASSWORD",
         "soa_rname" => "EMAIL",
         "framework" | "backup" | "line" => "ID",
         "join" => "TOKEN",
