@@ -129,6 +129,7 @@ impl Cluster {
                     }
                     Probe::Ingress => probes.ingress = Some(Ingress::Known(Default::default())),
                     Probe::Ports(question) => probes.ports.insert(question, Vec::new()),
+                    Probe::ReplicaSupport => probes.supports_replicas = Some(true),
                     Probe::Apps => probes.apps = Some(Vec::new()),
                     Probe::Capacity(_) => probes.capacity = Some(Default::default()),
                     other => panic!("unexpected {other:?}"),
