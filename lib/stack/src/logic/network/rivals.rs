@@ -1,6 +1,6 @@
 //! Reports the routes that a plan adds although another stack or workload has them.
 //!
-//! The ingress leaves a route with whoever had it first. So the new service would get no requests, and then all of the
+//! The ingress leaves a route with its first holder. So the new service would get no requests, and then all of the
 //! other's when that is stopped. A larger weight or a common deployment group says that the two are meant to share it.
 
 use std::collections::{BTreeMap, BTreeSet};
