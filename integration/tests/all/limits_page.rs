@@ -54,7 +54,7 @@ reservations and persistent volumes on an agent | master/src/logic/operations/va
 reservations and persistent volumes on an agent | master/src/logic/team_limits.rs MAX_RESERVATIONS
 backup schedules per team | master/src/logic/volumes/protection.rs MAX_TEAM_RECORDS
 manual backups of a team's volume | lib/model/src/volumes/backups.rs MAX_TEAM_BACKUPS
-size of a backup of the cluster | commands/src/backup/archive.rs MAX_CONTENT
+size of a backup of the cluster | clients/commands/src/backup/archive.rs MAX_CONTENT
 hosts | services/cluster/src/logic/ledger.rs MAX_HOSTS
 hosts | services/cluster/src/logic/hosts.rs MAX_SERVERS
 ";

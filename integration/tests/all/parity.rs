@@ -60,6 +60,7 @@ fn row(line: &str) -> Row {
 fn directory(of: &str) -> PathBuf {
     match of {
         "sdk" => root().join("frameworks/sdk"),
+        "commands" => root().join("clients/commands"),
         "simulation" => root().join("tests"),
         "command_line" | "coordination" | "model" | "security" | "serving" | "wire" => {
             root().join("lib").join(of)

@@ -39,7 +39,7 @@ const PURE: &[&str] = &[
     "services/ensemble/src/logic",
     "lib/routing/src",
     "lib/client/src/room",
-    "lib/stack/src/logic",
+    "clients/stack/src/logic",
 ];
 
 /// Code that would make logic impure, and the reason.

@@ -4,9 +4,9 @@ use super::*;
 
 /// Directories, each with the modules of its crate that it must not import.
 const LAYERS: [(&str, &[&str]); 4] = [
-    ("lib/stack/src/logic/", &["read", "rollout", "progress"]),
-    ("commands/src/volume/", &["stack", "compose"]),
-    ("commands/src/stack/", &["compose"]),
+    ("clients/stack/src/logic/", &["read", "rollout", "progress"]),
+    ("clients/commands/src/volume/", &["stack", "compose"]),
+    ("clients/commands/src/stack/", &["compose"]),
     ("agent/src/service/disk/", &["api"]),
 ];
 

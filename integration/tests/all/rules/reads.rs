@@ -3,9 +3,10 @@
 use super::*;
 
 const CLIENTS: [&str; 5] =
-    ["cli/src/", "commands/src/", "lib/client/src/", "lib/command_line/src/", "lib/stack/src/"];
+    ["cli/src/", "clients/commands/src/", "lib/client/src/", "lib/command_line/src/", "clients/stack/src/"];
 /// Code that copies streams of bytes, where an error means that the other side has closed.
-const STREAMS: [&str; 2] = ["commands/src/container_io/", "commands/src/run/session/streams.rs"];
+const STREAMS: [&str; 2] =
+    ["clients/commands/src/container_io/", "clients/commands/src/run/session/streams.rs"];
 /// Calls whose own error is not that of a request.
 const NO_REQUESTS: [&str; 6] =
     ["timeout(", "timeout_at(", ".leader()", ".changed()", "sender.send(", "spawn_blocking("];

@@ -14,7 +14,7 @@ const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/co
 const INTRODUCTION: &str = "\
 # Compose keys
 
-<!-- Generated from lib/compose/src/schema.rs. UPDATE=1 cargo test -p compose keys rewrites it. -->
+<!-- Generated from clients/compose/src/schema.rs. UPDATE=1 cargo test -p compose keys rewrites it. -->
 
 What tepui does with each key of the Compose specification. [Compose](compose.md) describes the keys that work, and the
 [differences from Docker](compose.md#differences-from-docker). `tepui apply --dry_run` reports the keys of your project.
