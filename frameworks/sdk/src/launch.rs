@@ -71,12 +71,6 @@ impl CommandTask {
         let task = TaskDescription { base: self.clone(), ..TaskDescription::default() };
         task.into_task_info(agent, resources)
     }
-
-    /// Former name of [`CommandTask::to_task_info`].
-    #[deprecated(note = "renamed to `to_task_info`")]
-    pub fn on(&self, agent: &AgentId, resources: &Resources) -> TaskInfo {
-        self.to_task_info(agent, resources)
-    }
 }
 
 /// A command task with everything that a scheduler can add to it.
@@ -316,12 +310,6 @@ pub fn reconcile(tasks: Vec<(v1::TaskId, Option<AgentId>)>) -> Call {
 /// A call without a body: TEARDOWN, or SUPPRESS or REVIVE for all roles.
 pub fn call_of_type(kind: call::Type) -> Call {
     Call { r#type: Some(kind.into()), ..Call::default() }
-}
-
-/// Former name of [`call_of_type`].
-#[deprecated(note = "renamed to `call_of_type`")]
-pub fn plain(kind: call::Type) -> Call {
-    call_of_type(kind)
 }
 
 fn refuse_for(pause: Duration) -> v1::Filters {

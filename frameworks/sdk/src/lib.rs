@@ -27,7 +27,4 @@ pub use client::Client;
 pub use http_client::{client, http, operator, streaming};
 pub use operator::{OperatorClient, OperatorEvents};
 pub use scheduler::Scheduler;
-/// Former names of [`Notification`] and [`SessionOptions`].
-#[allow(deprecated)]
-pub use session::{Notice, Options};
 pub use session::{Notification, SessionOptions};

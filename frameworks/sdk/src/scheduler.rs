@@ -38,9 +38,6 @@ pub enum SchedulerEvent {
     },
 }
 
-#[deprecated(note = "renamed to `SchedulerEvent`")]
-pub use SchedulerEvent as News;
-
 enum Command {
     Call(Box<Call>),
     Flush(oneshot::Sender<()>),
@@ -355,10 +352,4 @@ async fn forward_events(mut stream: Subscription, events: &mpsc::Sender<Event>, 
             return String::new();
         }
     }
-}
-
-/// Former name of [`error_chain`].
-#[deprecated(note = "renamed to `error_chain`")]
-pub fn said(error: &dyn std::error::Error) -> String {
-    error_chain(error)
 }

@@ -90,21 +90,6 @@ pub use url::{BadUrl, ZooKeeperUrl};
 pub use zookeeper::store::ZooKeeperStore;
 pub use zookeeper::{NoSession, Session, ZooKeeper, connect_to_zookeeper, is_zookeeper_connected};
 
-/// The former name of [`HostPort`].
-#[deprecated(note = "it is called HostPort now")]
-pub type LeaderAddress = HostPort;
-/// The former name of [`ZooKeeperUrl`].
-#[deprecated(note = "it is called ZooKeeperUrl now")]
-pub type EnsembleUrl = ZooKeeperUrl;
-/// The former name of [`NoLeaderError`].
-#[deprecated(note = "it is called NoLeaderError now")]
-pub type NobodyLeads = NoLeaderError;
-// These are enums, whose variants must be available under the former names too.
-#[deprecated(note = "it is called MasterLocator now")]
-pub use master_locator::MasterLocator as Whereabouts;
-#[deprecated(note = "it is called MasterLocatorError now")]
-pub use master_locator::MasterLocatorError as BadWhereabouts;
-
 /// Detects the leading master.
 pub trait LeaderDetector: Send + Sync {
     /// The current leader, if any; the receiver is notified of each change.

@@ -118,10 +118,6 @@ pub struct HttpResponse {
     pub from: HostPort,
 }
 
-/// Former name of [`HttpResponse`].
-#[deprecated(note = "renamed to `HttpResponse`")]
-pub type Reply = HttpResponse;
-
 impl HttpResponse {
     /// The reason of a refusal, or else the body as text, shortened for an error message.
     pub fn message(&self) -> String {
@@ -160,10 +156,6 @@ pub struct HttpRequest {
     /// Timeout for request and response together.
     pub timeout: Duration,
 }
-
-/// Former name of [`HttpRequest`].
-#[deprecated(note = "renamed to `HttpRequest`")]
-pub type Ask = HttpRequest;
 
 impl HttpRequest {
     /// A GET request that accepts up to 64 MiB within 30 seconds.
@@ -204,10 +196,6 @@ pub struct HttpClient {
     /// Prefix of the paths of requests to a gateway.
     prefix: &'static str,
 }
-
-/// Former name of [`HttpClient`].
-#[deprecated(note = "renamed to `HttpClient`")]
-pub type Http = HttpClient;
 
 impl Default for HttpClient {
     fn default() -> Self {
@@ -296,12 +284,6 @@ impl HttpClient {
         request: &HttpRequest,
     ) -> Result<HttpResponse, HttpError> {
         with_timeout(to, request, self.send_following(to, request)).await
-    }
-
-    /// Former name of [`HttpClient::send_request`].
-    #[deprecated(note = "renamed to `send_request`")]
-    pub async fn ask(&self, to: &HostPort, request: &HttpRequest) -> Result<HttpResponse, HttpError> {
-        self.send_request(to, request).await
     }
 
     /// Proxies a client's request: it keeps its own credentials, and redirects are returned to the caller.

@@ -1,6 +1,4 @@
 //! The HTTP client of all components and commands, and Mesos' v1 scheduler and operator calls on top of it.
-//!
-//! The `sdk` crate re-exports the public modules, so their items must stay compatible.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]

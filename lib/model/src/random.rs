@@ -6,10 +6,6 @@ use uuid::{Builder, Uuid};
 #[derive(Clone, Debug)]
 pub struct SeededRng(u64);
 
-/// Former name of [`SeededRng`].
-#[deprecated(note = "renamed to `SeededRng`")]
-pub type Random = SeededRng;
-
 impl SeededRng {
     /// A generator that is seeded with `seed`.
     pub fn new(seed: u64) -> Self {

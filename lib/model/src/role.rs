@@ -21,12 +21,6 @@ impl Role {
         Role(Arc::from("*"))
     }
 
-    /// Former name of [`Role::star`].
-    #[deprecated(note = "renamed to `star`")]
-    pub fn any() -> Role {
-        Role::star()
-    }
-
     /// Validates a role name.
     ///
     /// # Errors

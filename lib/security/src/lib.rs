@@ -62,8 +62,4 @@ pub use image_ticket::TicketScope;
 pub use login_token::{TokenKey, TokenLogin};
 pub use request_guard::{AccessError, GuardError, GuardFlags, GuardSettings, RequestGuard};
 pub use secrets_key::{Sealed, SecretsKeys};
-
-/// The older name of [`AuthHeader`].
-#[deprecated(note = "use AuthHeader")]
-pub type Login = AuthHeader;
 pub use tls::{Certificate, ClientTls, ServerTls, Stream, TlsError, TlsPeer, TlsSettings};

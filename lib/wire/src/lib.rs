@@ -27,8 +27,6 @@ mod secret;
 
 pub use invalid_input::InvalidInput;
 pub use json::V1Message;
-#[deprecated(note = "renamed to `V1Message`")]
-pub use json::V1Message as Json;
 pub use message_writer::{Field, MessageWriter};
 
 /// Code generated from `proto/`.

@@ -78,9 +78,6 @@ pub const PROTOCOL_VERSION: u32 = 1;
 )]
 pub struct ProtocolVersionError(pub u32);
 
-#[deprecated(note = "renamed to `ProtocolVersionError`")]
-pub use ProtocolVersionError as OtherProtocol;
-
 /// Checks the `protocol` of a first message. Unset means version 1, which had no such field.
 ///
 /// # Errors

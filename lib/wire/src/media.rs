@@ -97,13 +97,6 @@ pub enum BodyError {
     Protobuf(#[from] DecodeError),
 }
 
-#[deprecated(note = "renamed to `BodyFormat`")]
-pub use BodyFormat as Body;
-#[deprecated(note = "renamed to `ContentType`")]
-pub use ContentType as Media;
-#[deprecated(note = "renamed to `NegotiationError`")]
-pub use NegotiationError as Refusal;
-
 const MESSAGE_TYPES: &str = "application/json or application/x-protobuf";
 const ALL_TYPES: &str = "application/json or application/x-protobuf or application/recordio";
 
@@ -181,8 +174,7 @@ pub fn accept(headers: &HeaderMap) -> Result<ContentType, NegotiationError> {
     preferred(headers, &ACCEPT).ok_or(NegotiationError::NotAcceptable { header: "Accept", expected })
 }
 
-/// Format of a request to the agent's operator API. Only ATTACH_CONTAINER_INPUT accepts records; when the format doesn't
-/// fit the call, return [`unexpected_content_type`].
+/// Format of a request to the agent's operator API. Only ATTACH_CONTAINER_INPUT accepts records.
 ///
 /// # Errors
 /// 400 without Content-Type, or for records without Message-Content-Type; 415 for other types, and for a
@@ -210,12 +202,6 @@ pub fn agent_content_type(headers: &HeaderMap) -> Result<BodyFormat, Negotiation
         });
     }
     Ok(BodyFormat::Message(media))
-}
-
-/// The error (415) for a request body whose format doesn't fit its call.
-pub fn unexpected_content_type(streaming: bool) -> NegotiationError {
-    let expected = if streaming { RECORDIO } else { MESSAGE_TYPES };
-    NegotiationError::Unsupported { header: "Content-Type", expected }
 }
 
 /// Format of a response of the agent's operator API: JSON, else protobuf, else records. Records are for

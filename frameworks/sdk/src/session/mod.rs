@@ -43,10 +43,6 @@ pub struct SessionOptions {
     pub seed: u64,
 }
 
-/// Former name of [`SessionOptions`].
-#[deprecated(note = "renamed to `SessionOptions`")]
-pub type Options = SessionOptions;
-
 impl SessionOptions {
     /// Default settings, with a backoff from half a second to 15 seconds.
     pub fn new(info: FrameworkInfo, seed: u64) -> SessionOptions {
@@ -160,9 +156,6 @@ pub enum Notification {
         why: String,
     },
 }
-
-#[deprecated(note = "renamed to `Notification`")]
-pub use Notification as Notice;
 
 #[derive(Debug)]
 enum Phase {

@@ -2,7 +2,6 @@
 //! arguments and help from the struct's table, and collects the values from all sources in [`FlagValues`], from which
 //! the struct is filled.
 
-mod by_name;
 mod group;
 mod setting;
 
@@ -27,9 +26,6 @@ pub enum FlagType {
     /// JSON, or the absolute path of a file with it.
     Json,
 }
-
-#[deprecated(note = "renamed to `FlagType`")]
-pub use FlagType as Form;
 
 /// One flag of a command.
 #[derive(Clone, Copy, Debug)]
@@ -87,10 +83,6 @@ pub struct FlagValues {
     older: BTreeMap<String, String>,
 }
 
-/// Former name of [`FlagValues`].
-#[deprecated(note = "renamed to `FlagValues`")]
-pub type Values = FlagValues;
-
 impl FlagValues {
     /// The defaults of a list of flags.
     pub fn defaults(table: &[Flag]) -> FlagValues {
@@ -131,16 +123,6 @@ impl FlagValues {
     /// All flags with a value, as in `/state` and `/flags`. Mesos: each under the name by which it was given.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.texts.iter().map(|(name, value)| (self.older.get(name).unwrap_or(name).as_str(), value.as_str()))
-    }
-
-    /// A number.
-    ///
-    /// # Errors
-    /// The value is not a number of that type.
-    pub fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, BadFlag> {
-        self.text(name)
-            .map(|text| text.parse().map_err(|_| invalid_flag(name, text, "expected a number in range")))
-            .transpose()
     }
 }
 
@@ -185,12 +167,6 @@ pub fn invalid_flag(flag: &str, value: &str, why: &str) -> BadFlag {
     BadFlag { flag: flag.to_owned(), value: value.to_owned(), why: why.to_owned() }
 }
 
-/// Former name of [`invalid_flag`].
-#[deprecated(note = "renamed to `invalid_flag`")]
-pub fn bad(flag: &str, value: &str, why: &str) -> BadFlag {
-    invalid_flag(flag, value, why)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -200,15 +176,6 @@ mod tests {
         Flag::new("work_dir", FlagType::Path, None, "Where state lives."),
         Flag::new("strict", FlagType::Bool, Some("true"), "Strict."),
     ];
-
-    #[test]
-    fn flag_values_are_parsed_by_type() {
-        let mut values = FlagValues::defaults(TABLE);
-        assert_eq!(values.number::<u16>("port").unwrap(), Some(5050));
-        values.set("port", "70000");
-        let message = values.number::<u16>("port").unwrap_err().to_string();
-        assert_eq!(message, "--port=70000: expected a number in range");
-    }
 
     #[test]
     fn flags_are_displayed_under_the_alias_used() {

@@ -23,8 +23,6 @@ use std::sync::Arc;
 
 pub use conversion::{Conversion, resources_of_operation};
 pub use convert::BadResource;
-#[allow(deprecated)]
-pub use parse::BadText;
 pub use parse::{ParseResourcesError, names, parse};
 pub use ranges::Ranges;
 pub use rules::validate_message;
@@ -74,10 +72,6 @@ pub struct ResourceKind {
     /// The role to which it is offered or allocated; none in an agent's total resources.
     pub allocated_to: Option<Role>,
 }
-
-/// Former name of [`ResourceKind`].
-#[deprecated(note = "renamed to `ResourceKind`")]
-pub type Kind = ResourceKind;
 
 /// A named amount of one kind.
 #[derive(Clone, PartialEq, Debug)]

@@ -15,10 +15,6 @@ pub struct ParseResourcesError {
     why: String,
 }
 
-/// Former name of [`ParseResourcesError`].
-#[deprecated(note = "renamed to `ParseResourcesError`")]
-pub type BadText = ParseResourcesError;
-
 /// The names of all resources in a text, including those with an amount of zero (`cpus:0`).
 ///
 /// Mesos: a resource that is named in the flag isn't detected automatically.

@@ -123,24 +123,6 @@ pub fn reference_name(secret: &v1::Secret) -> Option<&str> {
     secret.reference.as_ref().map(|reference| reference.name.as_str())
 }
 
-/// Former name of [`redact_task`].
-#[deprecated(note = "renamed to `redact_task`")]
-pub fn hide_in_task(task: &mut v1::Task) {
-    redact_task(task);
-}
-
-/// Former name of [`redact_command`].
-#[deprecated(note = "renamed to `redact_command`")]
-pub fn hide_in_command(command: &mut v1::CommandInfo) {
-    redact_command(command);
-}
-
-/// Former name of [`redact_container`].
-#[deprecated(note = "renamed to `redact_container`")]
-pub fn hide_in_container(container: &mut v1::ContainerInfo) {
-    redact_container(container);
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

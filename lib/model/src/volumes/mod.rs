@@ -227,10 +227,6 @@ pub struct MapContext {
     pub needs_backups: BTreeMap<String, bool>,
 }
 
-/// The former name of [`VolumeBlock`].
-#[deprecated(note = "renamed to `VolumeBlock`")]
-pub type Hold = VolumeBlock;
-
 /// An operation, or a decision about a [reverted](marks) copy, that keeps tasks from starting on a volume.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct VolumeBlock {

@@ -271,10 +271,6 @@ pub struct Stamp {
     pub is_read_only: bool,
 }
 
-/// The former name of [`BackupCompleteness`].
-#[deprecated(note = "renamed to `BackupCompleteness`")]
-pub type Standing = BackupCompleteness;
-
 /// Whether a backup can be the latest one of a cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -40,9 +40,6 @@ pub trait V1Message: prost::Message + Default {
     fn read_field(&mut self, key: &str, reader: &mut Reader<'_>, seen: &mut u64) -> Result<(), JsonError>;
 }
 
-#[deprecated(note = "renamed to `V1Message`")]
-pub use V1Message as Json;
-
 /// prost boxes a message that contains itself.
 impl<M: V1Message> V1Message for Box<M> {
     const NAME: &'static str = M::NAME;

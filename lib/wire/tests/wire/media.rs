@@ -1,6 +1,6 @@
 //! Tests of content negotiation, as tables of headers and results.
 
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue};
 use wire::media::{self, BodyFormat, ContentType, NegotiationError};
 
 const OK_JSON: Result<ContentType, u16> = Ok(ContentType::Json);
@@ -100,11 +100,6 @@ fn agent_content_type_headers_select_the_format() {
     for (pairs, expected) in table {
         assert_eq!(code(media::agent_content_type(&headers(&pairs))), expected, "{pairs:?}");
     }
-    assert_eq!(media::unexpected_content_type(true).status(), StatusCode::UNSUPPORTED_MEDIA_TYPE);
-    assert_eq!(
-        media::unexpected_content_type(false).to_string(),
-        "Expecting 'Content-Type' of application/json or application/x-protobuf"
-    );
 }
 
 #[test]
