@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use coordination::{HostPort, Leader};
 use http::StatusCode;
-use security::access::{AccessPolicy, AccessRecord, Grants, Policy};
+use security::access::{AccessPolicy, AccessRecord};
 use tokio::sync::watch;
 
 use crate::http::{HttpClient, HttpRequest};
@@ -15,7 +15,7 @@ use crate::http::{HttpClient, HttpRequest};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
 /// Pause after a failed request.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// Pause after a master has answered that it has no grants. It may be upgraded.
+/// Pause after a master has answered that it has no grants. tepui may take its place.
 const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(5);
 /// How long requests wait for the master's first answer.
 const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -38,7 +38,7 @@ enum RequestResult {
     #[default]
     None,
     Received,
-    /// The master has no grants: it is Apache Mesos, or of an earlier version.
+    /// The master has no grants: it is Apache Mesos.
     Unsupported,
     /// The master doesn't show its grants to this server, so they restrict something.
     Refused(String),
@@ -100,14 +100,10 @@ impl GrantsCopy {
 
     /// Waits until the record differs from this one, and returns it.
     pub async fn record_changed_from(&self, known: Option<&Arc<AccessRecord>>) -> Arc<AccessRecord> {
-        self.wait_for(|record| Some(record) != known).await
-    }
-
-    async fn wait_for(&self, is_wanted: impl Fn(&Arc<AccessRecord>) -> bool) -> Arc<AccessRecord> {
         let mut state = self.0.subscribe();
         loop {
             let current = state.borrow_and_update().grants.clone();
-            if let Some(grants) = current.filter(&is_wanted) {
+            if let Some(grants) = current.filter(|record| Some(record) != known) {
                 return grants;
             }
             // This can't fail: the sender belongs to this copy.
@@ -197,34 +193,6 @@ impl GrantsCopy {
     }
 }
 
-/// Variants without workload policies, for servers that only need grants and teams. Each call copies them.
-impl GrantsCopy {
-    /// See [`GrantsCopy::current_access_policy`].
-    pub fn current(&self) -> Result<Policy, UnknownGrants> {
-        self.current_access_policy().map(grants_only)
-    }
-
-    /// See [`GrantsCopy::access_policy`].
-    pub async fn policy(&self) -> Result<Policy, UnknownGrants> {
-        self.access_policy().await.map(grants_only)
-    }
-
-    /// See [`GrantsCopy::restore_record`].
-    pub fn restore(&self, stored: Arc<Grants>) {
-        self.restore_record(AccessRecord::without_policies(Arc::unwrap_or_clone(stored)).into());
-    }
-
-    /// See [`GrantsCopy::record_changed_from`].
-    pub async fn changed_from(&self, known: Option<&Arc<Grants>>) -> Arc<Grants> {
-        let record = self.wait_for(|record| known.is_none_or(|known| **known != record.grants)).await;
-        Arc::new(record.grants.clone())
-    }
-}
-
-fn grants_only(policy: AccessPolicy) -> Policy {
-    Policy { acls: policy.acls, grants: Arc::new(policy.grants.grants.clone()) }
-}
-
 /// Whether the local copy takes precedence over the master's grants. Logs it if so.
 fn is_kept(copy: &AccessRecord, master_record: &AccessRecord) -> bool {
     let is_kept = copy.overrides(master_record);
@@ -239,6 +207,8 @@ fn is_kept(copy: &AccessRecord, master_record: &AccessRecord) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use security::access::Grants;
+
     use super::*;
 
     fn closed(version: u64) -> AccessRecord {

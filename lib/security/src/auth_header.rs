@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use http::HeaderValue;
-use model::flags::FlagValues;
 
 use crate::credentials::{Credential, SecretError, read_one};
 use crate::file::{BadFile, read_secret};
@@ -53,35 +52,13 @@ impl AuthHeader {
         Ok(Some(AuthHeader::of_token(flags.token_file.name(), path)?))
     }
 
-    /// Reads `--credential`, `--token_file`, or `--mesos_authentication_principal` with a secret or its file. Programs on
-    /// the `sdk` call this.
-    pub fn from_flags(values: &FlagValues) -> Result<Option<AuthHeader>, SecretError> {
-        const SECRET: &str = "mesos_authentication_secret";
-        const SECRET_FILE: &str = "mesos_authentication_secret_file";
-        if let Some(header) = AuthHeader::of_connection(&ConnectionFlags::from(values))? {
-            return Ok(Some(header));
-        }
-        let text = |name: &str| values.text(name).filter(|text| !text.is_empty());
-        let Some(principal) = text("mesos_authentication_principal") else { return Ok(None) };
-        if let Some(path) = text(SECRET_FILE) {
-            return Ok(Some(AuthHeader::of_secret(SECRET_FILE, path.into(), principal.to_owned())?));
-        }
-        let Some(secret) = text(SECRET) else { return Ok(None) };
-        // The value is a secret, so the error doesn't quote it.
-        let refused = |why: String| BadFile::content(SECRET, Path::new("…"), why);
-        let credential = Credential::new(principal, secret).map_err(refused)?;
-        let header = AuthHeader::fixed(&credential)
-            .ok_or_else(|| refused("these credentials are not a valid HTTP header value".to_owned()))?;
-        Ok(Some(header))
-    }
-
     /// Fixed credentials; none if they contain characters that are invalid in a header.
     pub fn fixed(credential: &Credential) -> Option<AuthHeader> {
         header(&credential.basic()).map(|header| AuthHeader(HotReload::fixed(header).into()))
     }
 
     /// The header of a server's own calls. Use it only with that server's certificate and
-    /// [`ClientTls::servers_only`](crate::ClientTls::servers_only).
+    /// [`ClientTls::for_any_server`](crate::ClientTls::for_any_server).
     pub fn of_server(key: &jwt::Key) -> AuthHeader {
         let header = header(&server_call::header(key)).expect("base64 is valid in a header");
         AuthHeader(HotReload::fixed(header).into())
@@ -134,30 +111,24 @@ fn header(text: &str) -> Option<HeaderValue> {
 mod tests {
     use std::fs;
 
+    use model::flags::FlagValues;
+
     use super::*;
 
     #[test]
-    fn all_credential_flags_are_parsed() {
+    fn connection_flags_name_a_credential_or_a_token() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("secret");
         fs::write(&file, "hush").unwrap();
-        let with = |pairs: &[(&str, &str)]| {
+        let with = |flag: &str| {
             let mut values = FlagValues::default();
-            pairs.iter().for_each(|(name, value)| values.set(name, *value));
-            AuthHeader::from_flags(&values).map(|login| login.map(|login| login.header()))
+            values.set(flag, file.to_str().unwrap());
+            AuthHeader::of_connection(&ConnectionFlags::from(&values))
         };
-        assert!(with(&[]).unwrap().is_none());
-        let principal = ("mesos_authentication_principal", "me");
-        assert!(with(&[principal]).unwrap().is_none());
-        let path = file.to_str().unwrap();
-        for secret in [("mesos_authentication_secret", "hush"), ("mesos_authentication_secret_file", path)] {
-            assert_eq!(with(&[principal, secret]).unwrap().unwrap(), "Basic bWU6aHVzaA==", "{secret:?}");
-        }
-        assert_eq!(with(&[("token_file", path)]).unwrap().unwrap(), "Bearer hush");
-        assert!(with(&[("credential", path)]).unwrap_err().to_string().starts_with("--credential="));
-        let secret = ("mesos_authentication_secret", "hush");
-        let error = with(&[("mesos_authentication_principal", "a:b"), secret]).unwrap_err().to_string();
-        assert!(!error.contains("hush"), "{error}");
+
+        assert!(with("work_dir").unwrap().is_none());
+        assert_eq!(with("token_file").unwrap().unwrap().header(), "Bearer hush");
+        assert!(with("credential").unwrap_err().to_string().starts_with("--credential="));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, block_on, failed, usage};
 use command_line::{connection, print};
 use sdk::http::HttpRequest;
-use security::access::{AccessChange, AccessRecord, Change, Grant, Who};
+use security::access::{AccessChange, AccessRecord, Grant, Who};
 use serde_json::json;
 
 use super::job_guard::JobGuard;
@@ -58,7 +58,10 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 
         send(
             flags,
-            &client::json_request("/access", &json!(Change::Team { name, add, remove: BTreeSet::new() })),
+            &client::json_request(
+                "/access",
+                &json!(AccessChange::Team { name, add, remove: BTreeSet::new() }),
+            ),
         )?;
     }
 
@@ -82,7 +85,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 
     let warning = mistyped_holder(&old_grants, &grant.who);
     let success_text = format!("granted: {grant}");
-    let code = apply(flags, &Change::Grant(grant.clone()), &success_text)?;
+    let code = apply(flags, &AccessChange::Grant(grant.clone()), &success_text)?;
 
     if !is_exempt {
         report_policy(flags, &old_grants, &grant)?;

@@ -23,7 +23,7 @@ use command_line::invocation::{CommandError, CommandResult, Invocation, usage};
 use command_line::print::{self, visible};
 use http::StatusCode;
 use sdk::http::HttpRequest;
-use security::access::{AccessRecord, Change, Grant, Path};
+use security::access::{AccessChange, AccessRecord, Grant, Path};
 use serde_json::{Value, json};
 
 use crate::policy::fetch_grants;
@@ -103,7 +103,7 @@ async fn exchange(master: &Master, request: &HttpRequest) -> anyhow::Result<Valu
 }
 
 /// Sends a change of the grants, prints `success_text`, and notes the tokens that have lost their access by it.
-fn apply(flags: &Flags, change: &Change, success_text: &str) -> CommandResult {
+fn apply(flags: &Flags, change: &AccessChange, success_text: &str) -> CommandResult {
     let force_flag: ForceFlag = flags.typed();
     let (force, as_json) = (force_flag.force.get()?, flags.json()?);
     let request = json_request(&format!("/access?force={force}"), &json!(change));

@@ -4,7 +4,7 @@ use clap::{ArgMatches, Command};
 use command_line::connection;
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::CommandResult;
-use security::access::{Change, Who};
+use security::access::{AccessChange, Who};
 
 use super::{ForceFlag, apply, parsed, path_argument, path_of, who_argument};
 
@@ -29,5 +29,5 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (who, path): (Who, _) = (parsed(matches, "who")?, path_of(matches)?);
     let success_text = format!("revoked: {who} {path}");
-    apply(flags, &Change::Revoke { who, path }, &success_text)
+    apply(flags, &AccessChange::Revoke { who, path }, &success_text)
 }

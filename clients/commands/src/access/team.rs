@@ -6,7 +6,7 @@ use clap::{Arg, ArgMatches, Command};
 use command_line::connection;
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::CommandResult;
-use security::access::Change;
+use security::access::AccessChange;
 
 use super::{ForceFlag, apply, sso_groups};
 
@@ -47,5 +47,5 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         ("added", members, BTreeSet::new())
     };
     let success_text = format!("team:{name}: {verb} {listed}");
-    apply(flags, &Change::Team { name, add, remove }, &success_text)
+    apply(flags, &AccessChange::Team { name, add, remove }, &success_text)
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use model::flags::{BadFlag, FlagValues, invalid_flag};
+use model::flags::{BadFlag, invalid_flag};
 use model::text::nearest;
 use serde_json::{Map, Value};
 
@@ -86,11 +86,6 @@ impl Acls {
 
         reader.check_strict(&acls);
         if reader.errors.is_empty() { Ok((acls, reader.remarks)) } else { Err(reader.errors) }
-    }
-
-    /// [`Acls::load`] for the flag `acls`. Programs on the `sdk` call this.
-    pub fn from_flags(values: &FlagValues) -> Result<Option<Arc<Acls>>, BadFlag> {
-        Acls::load(values.text("acls").filter(|value| !value.is_empty()))
     }
 
     /// Reads the value of `--acls`, and logs the remarks about it.

@@ -62,7 +62,6 @@ macro_rules! actions {
     };
 }
 
-// The `sdk` exposes `Action`, so it can't get variants. A new route uses an action that needs the same role.
 actions! {
     RegisterFramework "register_frameworks" "roles" Roles AtPath(Edit);
     RunTask "run_tasks" "users" Names AtPath(Edit);

@@ -2,21 +2,15 @@
 
 use std::sync::Arc;
 
-use super::{AccessRecord, Acls, Action, Check, Grants, Needs, Path, Role, Subject};
+use super::{AccessRecord, Acls, Action, Check, Needs, Path, Role, Subject};
 
 /// The input of all decisions. Cheap to clone. The default allows everything.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct PolicyOf<G> {
+pub struct AccessPolicy {
     /// `--acls`. No grant allows what the file forbids.
     pub acls: Option<Arc<Acls>>,
-    pub grants: Arc<G>,
+    pub grants: Arc<AccessRecord>,
 }
-
-/// The ACL file with the whole record. Servers use this.
-pub type AccessPolicy = PolicyOf<AccessRecord>;
-
-/// The ACL file with grants and teams, but without workload policies.
-pub type Policy = PolicyOf<Grants>;
 
 /// The object of an action. A request about several objects needs a decision for each.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -77,12 +71,7 @@ pub enum Reason {
 }
 
 /// Decides whether a client may do something. Both the ACL file and the grants must allow it. Servers need no grant.
-pub fn allows<G: AsRef<Grants>>(
-    policy: &PolicyOf<G>,
-    subject: &Subject,
-    action: Action,
-    object: &Object,
-) -> Decision {
+pub fn allows(policy: &AccessPolicy, subject: &Subject, action: Action, object: &Object) -> Decision {
     let acl_refusal =
         |acls: &Arc<Acls>| acls.forbids(subject.acl_principal(), action, object.name.as_deref());
     if let Some(reason) = policy.acls.as_ref().and_then(acl_refusal) {
@@ -111,7 +100,7 @@ pub fn allows<G: AsRef<Grants>>(
         return Decision { allowed: false, reason: Reason::Token(needed_role) };
     }
 
-    let grants = policy.grants();
+    let grants = &policy.grants;
     match grants
         .rows
         .iter()
@@ -157,14 +146,10 @@ impl Denied {
     }
 }
 
-impl<G: AsRef<Grants>> PolicyOf<G> {
-    pub(super) fn grants(&self) -> &Grants {
-        G::as_ref(&self.grants)
-    }
-
+impl AccessPolicy {
     /// Whether every client without a limited token may do everything.
     pub fn is_open(&self) -> bool {
-        self.acls.is_none() && self.grants().is_open()
+        self.acls.is_none() && self.grants.is_open()
     }
 
     pub fn may(&self, subject: &Subject, action: Action, object: &Object) -> bool {
@@ -215,7 +200,7 @@ impl<G: AsRef<Grants>> PolicyOf<G> {
                 format!("no rule of {list} in the ACL file matches, and permissive is false")
             }
             Reason::Grant(row) => {
-                let grant = self.grants().rows.get(row).map(ToString::to_string).unwrap_or_default();
+                let grant = self.grants.rows.get(row).map(ToString::to_string).unwrap_or_default();
                 format!("the grant '{grant}' allows it")
             }
             Reason::NoGrant(role) => format!("this needs the role {role} {place}"),

@@ -1,6 +1,4 @@
 //! Roles that people, teams and tokens have at paths.
-//!
-//! The `sdk` exposes these types, so they can't get fields or variants. Add those to [`AccessRecord`] and [`AccessChange`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -8,7 +6,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::{AccessChange, AccessRecord, Action, Object, Path, Policy, Subject};
+use super::{AccessPolicy, AccessRecord, Action, Object, Path, Subject};
 
 /// Maximum length of the name of a person or team, in bytes.
 const MAX_NAME: usize = 256;
@@ -143,31 +141,6 @@ pub struct Grants {
     pub teams: BTreeMap<String, BTreeSet<String>>,
 }
 
-/// A change of grants or teams. It has the JSON form of the same [`AccessChange`].
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase", deny_unknown_fields)]
-pub enum Change {
-    /// Gives a role, in place of another one of the same holder at the same path.
-    Grant(Grant),
-    /// Removes the role of a holder at exactly this path.
-    Revoke { who: Who, path: Path },
-    /// Adds members to a team and removes others. A team without members is removed.
-    Team {
-        name: String,
-        #[serde(default)]
-        add: BTreeSet<String>,
-        #[serde(default)]
-        remove: BTreeSet<String>,
-    },
-}
-
-impl Change {
-    /// The path at which the change needs the role `admin`.
-    pub fn path(&self) -> Path {
-        AccessChange::from(self.clone()).path()
-    }
-}
-
 impl Default for Grants {
     fn default() -> Grants {
         let open_grant = Grant { who: Who::Everyone, role: Role::Admin, path: Path::root() };
@@ -175,21 +148,7 @@ impl Default for Grants {
     }
 }
 
-impl AsRef<Grants> for Grants {
-    fn as_ref(&self) -> &Grants {
-        self
-    }
-}
-
 impl Grants {
-    pub fn to_json(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("the keys of all maps are strings")
-    }
-
-    pub fn from_json(json: &[u8]) -> Result<Grants, serde_json::Error> {
-        serde_json::from_slice(json)
-    }
-
     /// Whether everyone is admin of the whole cluster, so that the grants restrict nothing.
     pub fn is_open(&self) -> bool {
         self.rows.iter().any(|row| row.who == Who::Everyone && row.role == Role::Admin && row.path.is_root())
@@ -213,12 +172,6 @@ impl Grants {
             }
             (Who::Name(_) | Who::Team(_), None) => false,
         }
-    }
-
-    /// The grants after a change; see [`AccessRecord::change`].
-    pub fn change(&self, change: &Change, author: &Subject, logins: &[String]) -> Result<Grants, String> {
-        let record = AccessRecord::without_policies(self.clone());
-        Ok(record.change(&change.clone().into(), author, logins)?.grants)
     }
 
     /// Adds and removes members, and deletes a team that has none left. After an error the change may be partly applied.
@@ -245,7 +198,7 @@ impl Grants {
 
     /// Whether `author` or one of the users in `logins` is an admin of the whole cluster by these grants.
     pub(super) fn has_admin(&self, author: &Subject, logins: &[String]) -> bool {
-        let policy = Policy { acls: None, grants: self.clone().into() };
+        let policy = AccessPolicy { acls: None, grants: AccessRecord::without_policies(self.clone()).into() };
         let is_admin = |subject: &Subject| policy.may(subject, Action::ChangeGrants, &Object::cluster());
         is_admin(author) || logins.iter().any(|name| is_admin(&Subject::named(name)))
     }

@@ -6,7 +6,7 @@ use std::ops::{Deref, DerefMut};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Change, Grant, Grants, Path, RestoreReview, Subject, TeamRecord, TokenChange, Tokens, Who, WorkloadPolicy,
+    Grant, Grants, Path, RestoreReview, Subject, TeamRecord, TokenChange, Tokens, Who, WorkloadPolicy,
 };
 
 /// Maximum size of the record as JSON, in bytes. Each agent gets a copy at each change.
@@ -49,15 +49,14 @@ pub struct AccessRecord {
 }
 
 /// A change of the record; the body of `POST /access`.
-// It repeats the variants of `Change`: with an untagged variant, serde wouldn't say what is wrong with a request.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase", deny_unknown_fields)]
 pub enum AccessChange {
-    /// See [`Change::Grant`].
+    /// Gives a role, in place of another one of the same holder at the same path.
     Grant(Grant),
-    /// See [`Change::Revoke`].
+    /// Removes the role of a holder at exactly this path.
     Revoke { who: Who, path: Path },
-    /// See [`Change::Team`].
+    /// Adds members to a team and removes others. A team without members is removed.
     Team {
         name: String,
         #[serde(default)]
@@ -101,16 +100,6 @@ impl AccessChange {
             | AccessChange::Unrestricted { .. }
             | AccessChange::RemoveUser { .. } => Path::root(),
             AccessChange::Token { change, .. } => change.grant().map_or_else(Path::root, |grant| grant.path),
-        }
-    }
-}
-
-impl From<Change> for AccessChange {
-    fn from(change: Change) -> AccessChange {
-        match change {
-            Change::Grant(grant) => AccessChange::Grant(grant),
-            Change::Revoke { who, path } => AccessChange::Revoke { who, path },
-            Change::Team { name, add, remove } => AccessChange::Team { name, add, remove },
         }
     }
 }

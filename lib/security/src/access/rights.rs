@@ -2,24 +2,25 @@
 
 use model::problems::Problem;
 
-use super::{Action, Denied, Grant, Grants, Object, Path, Policy, PolicyOf, Role, Subject, Who};
+use super::{AccessPolicy, AccessRecord, Action, Denied, Grant, Grants, Object, Path, Role, Subject, Who};
 
 /// A client with its part of a policy. It gets the same decisions as by the whole policy, and faster.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Rights {
-    policy: Policy,
+    policy: AccessPolicy,
     subject: Subject,
 }
 
-impl<G: AsRef<Grants>> PolicyOf<G> {
+impl AccessPolicy {
     /// The rights of a client.
     pub fn rights(&self, subject: Subject) -> Rights {
-        let all_grants = self.grants();
+        let all_grants = &self.grants;
         let subject_rows = all_grants.rows.iter().filter(|row| all_grants.includes(&row.who, &subject));
         // The rows are rewritten to `Everyone`, so that they match without the teams.
         let rows = subject_rows.map(|row| Grant { who: Who::Everyone, ..row.clone() }).collect();
-        let grants = Grants { version: all_grants.version, rows, ..Grants::default() };
-        Rights { policy: Policy { acls: self.acls.clone(), grants: grants.into() }, subject }
+        let grants =
+            AccessRecord::without_policies(Grants { version: all_grants.version, rows, ..Grants::default() });
+        Rights { policy: AccessPolicy { acls: self.acls.clone(), grants: grants.into() }, subject }
     }
 }
 

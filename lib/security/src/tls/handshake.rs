@@ -232,12 +232,6 @@ impl ClientTls {
         Ok(ClientTls { hot_reload: HotReload::fixed(config).into(), master_names: Arc::default() })
     }
 
-    /// The same client, which connects only to hosts that run `tepui server`. Agents have certificates of the same CA.
-    #[must_use]
-    pub fn servers_only(self) -> ClientTls {
-        ClientTls { master_names: [SERVER_URI.to_owned()].into(), ..self }
-    }
-
     /// The present configuration, for another HTTP client. It accepts every host of the CA, not only masters.
     pub fn config(&self) -> Arc<ClientConfig> {
         self.hot_reload.now()

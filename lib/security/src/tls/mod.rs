@@ -12,8 +12,6 @@ mod validity;
 
 use std::path::{Path, PathBuf};
 
-use model::flags::{BadFlag, FlagValues};
-
 use crate::file::BadFile;
 
 pub use handshake::{ClientTls, ServerTls};
@@ -74,15 +72,6 @@ pub enum TlsError {
 }
 
 impl TlsSettings {
-    /// Reads all TLS flags; none when TLS is off. Programs on the `sdk` call this.
-    pub fn from_flags(values: &FlagValues) -> Result<Option<TlsSettings>, BadFlag> {
-        let master = flags::MasterTlsFlags::from(values).settings()?;
-        let agent = flags::AgentTlsFlags::from(values).settings()?;
-        Ok(master
-            .zip(agent)
-            .map(|(master, agent)| TlsSettings { master_names: agent.master_names, ..master }))
-    }
-
     /// Whether every connection requires a client certificate.
     pub fn is_client_cert_required(&self) -> bool {
         self.require_client_cert && !self.downgrade
@@ -111,6 +100,8 @@ impl TlsSettings {
 
 #[cfg(test)]
 mod tests {
+    use model::flags::{BadFlag, FlagValues};
+
     use super::*;
 
     fn with(pairs: &[(&str, &str)]) -> Result<Option<TlsSettings>, BadFlag> {
