@@ -169,7 +169,7 @@ impl Traffic {
         }
         Some(format!(
             "These figures are incomplete: reports of the ingress on {} are missing. Such a server was down or \
-             unreachable for a part of the time, or runs an older version.",
+             unreachable for a part of the time.",
             self.missing.join(", ")
         ))
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use model::secrets::SecretPath;
 use model::volumes::Obstacle;
-use model::{AgentId, Milli, Resource, Resources};
+use model::{AgentId, Resource, Resources};
 use scheduling::reservation::label;
 use scheduling::stack_volumes;
 use security::access::{AccessRecord, Path};
@@ -80,11 +80,6 @@ impl AgentState {
         let used = read_resources([&agent["used_resources_full"]]).allocated_to(None);
         let mut free = read_resources([&agent["unreserved_resources_full"]]);
         free.subtract_up_to(&used);
-        // Only a master of 4c2d514bd lists holds apart from the used resources.
-        let held = agent["held_resources"].as_object().into_iter().flatten();
-        let held = held
-            .filter_map(|(name, amount)| Some(Resource::scalar(name, Milli::from_f64(amount.as_f64()?)?)));
-        free.subtract_up_to(&held.collect());
 
         let by_role = agent["reserved_resources_full"].as_object();
         let is_active = agent["active"] == true;

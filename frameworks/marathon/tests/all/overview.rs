@@ -92,13 +92,9 @@ fn lists_are_paginated_with_total_counts() {
 }
 
 #[test]
-fn app_detail_includes_its_wait_reasons() {
+fn app_detail_includes_its_deployment() {
     let scheduler = scheduler();
     let answer = overview(&scheduler, ListQuery::default(), Some("/large"));
-    let why = &answer["why"];
-    let offers = why["offers"].as_array().unwrap();
-    assert!(offers.len() >= 2 && why["agents"] == json!(offers.len()), "{why:#}");
-    assert_eq!(why["reasons"][0]["reason"], "InsufficientMemory");
     assert_eq!(answer["deployment"]["actions"][0]["app"], "/large");
 }
 

@@ -1,5 +1,5 @@
 //! The responses from which a deploy takes its verdict. Only tepui's Marathon sends them, from these types, so a missing
-//! key is an error. The keys about ports are optional, because releases before 95cf2696 omit them.
+//! key is an error.
 
 use serde::{Deserialize, Serialize};
 
@@ -31,13 +31,10 @@ pub struct AppProgress {
     /// The port that a new instance has yet to open, and where it does listen.
     pub awaited_port: Option<String>,
     /// That instance's time is up, so the update has failed.
-    #[serde(default)]
     pub is_port_overdue: bool,
     /// How long it has, from its start or from the first success of its health check.
-    #[serde(default)]
     pub port_timeout_seconds: u64,
     /// The ids of the instances that get no requests until they open a port.
-    #[serde(default)]
     pub awaiting_ports: Vec<String>,
 }
 
@@ -70,12 +67,13 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_or_mistyped_key_is_an_error_unless_a_release_omits_it() {
+    fn a_missing_or_mistyped_key_is_an_error() {
         let mut progress = json!({
             "state": "running", "isHeld": false, "isUnhealthy": false, "hasExited": false, "finished": 0, "failed": 0,
-            "exitMessage": "", "watchMillis": 0, "isServer": true, "rolledBack": null,
+            "exitMessage": "", "watchMillis": 0, "isServer": true, "rolledBack": null, "isPortOverdue": false,
+            "portTimeoutSeconds": 0, "awaitingPorts": [],
         });
-        assert_eq!(is_readable(&json!({"progress": progress})), [true; 3], "d35e3099");
+        assert_eq!(is_readable(&json!({"progress": progress})), [true; 3]);
         assert_eq!(is_readable(&json!({"id": "/web"})), [true; 3], "the original Marathon");
 
         progress["failed"] = json!("1");

@@ -87,8 +87,6 @@ answers! {
     struct AppDetails {
         explanation: Explanation,
         deployment: Option<Deployment>,
-        /// For consoles of earlier versions: why the next instance can't be launched.
-        why: Value,
         #[serde(skip_serializing_if = "Vec::is_empty")]
         volumes: Vec<VolumeRow>,
         /// The last instances that have terminated, newest first.

@@ -29,12 +29,9 @@ pub struct Findings {
 impl Findings {
     /// Adds the warning that a dry run has given as `text`.
     pub fn add_scheduler_warning(&mut self, problem: Problem, diff: &Diff, text: &str) {
-        let meaning = match &diff.route_warnings {
-            // A newer Marathon may have further kinds.
-            Some(meanings) => meanings.get(text).and_then(|meaning| RouteWarning::deserialize(meaning).ok()),
-            None => RouteWarning::decode(text),
-        };
-        if let Some(warning) = meaning {
+        let meaning = diff.route_warnings.as_ref().and_then(|meanings| meanings.get(text));
+        // A newer Marathon may have further kinds.
+        if let Some(warning) = meaning.and_then(|meaning| RouteWarning::deserialize(meaning).ok()) {
             self.route_warnings.insert(problem.clone(), warning);
         }
         self.add_lasting_warning(problem);

@@ -249,11 +249,10 @@ mod tests {
         let warning = |rival: &str| compose::Location::default().problem(rival);
         let mut findings = Findings::default();
         for rival in ["/web", "/web2"] {
-            findings.add_scheduler_warning(
-                warning(rival),
-                &client::Diff::default(),
-                &format!("/a and {rival} both claim path:x/"),
-            );
+            let meaning = serde_json::json!({"rival": {"app": "/a", "rival": rival, "conflict": "path:x/"}});
+            let route_warnings = Some([("conflict".to_owned(), meaning)].into());
+            let diff = client::Diff { route_warnings, ..client::Diff::default() };
+            findings.add_scheduler_warning(warning(rival), &diff, "conflict");
         }
 
         drop_claim_warnings(&[Key::new(Kind::App, "/web")], &mut findings);

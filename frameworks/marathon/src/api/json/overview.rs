@@ -10,23 +10,12 @@ use model::overview::{
     Action, AppCounts, AppDetails, AppRow, Apps, Deployment, ListQuery, STACK_LABEL, StackCounts,
     UNKNOWN_STATE,
 };
-use serde_json::{Value, json};
 
 use crate::logic::view::problem_kind;
-use crate::logic::{AppState, Goal, LastOffer, PathId, Unfit, View};
+use crate::logic::{AppState, Goal, PathId, View};
 
-/// Up to this number agents are listed one by one, otherwise counted by reason.
-const MAX_AGENTS: usize = 60;
 /// Maximum number of apps in the current step of a deployment.
 const MAX_ACTIONS: usize = 10;
-
-/// The number of agents that don't fit for one reason, and the most that any of them offers.
-#[derive(Default)]
-struct ReasonSummary {
-    agents: usize,
-    most_cpus: f64,
-    most_mem: f64,
-}
 
 fn needs_attention(app: &AppRow) -> bool {
     app.state == UNKNOWN_STATE || problem_kind(&app.state).is_some()
@@ -103,7 +92,6 @@ impl View {
             details: id.map(|id| AppDetails {
                 digests: self.digests(id),
                 deployment: self.deployment_of(id),
-                why: self.why(now, id),
                 volumes: self.volumes(id),
                 ended: self.ended_rows(now, id),
                 expected_ports: self.expected_ports(id),
@@ -172,46 +160,6 @@ impl View {
             version: goal.version.to_string(),
             headline: String::new(),
         }
-    }
-
-    /// For consoles of earlier versions: why the next instance of an app can't be launched, by agent, or by reason if
-    /// there are many agents.
-    fn why(&self, now: Moment, id: &PathId) -> Value {
-        let explained = self.check_offers(now, id);
-        let unfit = explained.iter().filter_map(|(last, why)| Some((*last, (*why)?)));
-        let unfit: Vec<(&LastOffer, Unfit)> = unfit.collect();
-
-        let mut summaries: BTreeMap<&str, ReasonSummary> = BTreeMap::new();
-        let mut offers = Vec::new();
-        for (last, why) in &unfit {
-            let cpus = last.offer.resources.cpus().as_f64();
-            let mem = last.offer.resources.mem().as_f64();
-            let summary = summaries.entry(why.name()).or_default();
-            summary.agents += 1;
-            summary.most_cpus = summary.most_cpus.max(cpus);
-            summary.most_mem = summary.most_mem.max(mem);
-
-            if unfit.len() <= MAX_AGENTS {
-                offers.push(json!({
-                    "agent_id": last.offer.agent.id.as_str(),
-                    "hostname": last.offer.agent.host,
-                    "reason": why.name(),
-                    "cpus": cpus,
-                    "mem": mem,
-                }));
-            }
-        }
-
-        let mut reasons = Vec::new();
-        for (reason, summary) in summaries {
-            reasons.push(json!({
-                "reason": reason,
-                "agents": summary.agents,
-                "most_cpus": summary.most_cpus,
-                "most_mem": summary.most_mem,
-            }));
-        }
-        json!({"agents": explained.len(), "reasons": reasons, "offers": offers})
     }
 
     /// The progress of the deployment that changes an app.
