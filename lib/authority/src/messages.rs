@@ -192,8 +192,8 @@ pub struct Announcement {
     pub view: ClusterView,
     /// The server with the leading master.
     pub master: Option<IpAddr>,
-    /// The responding server. Older versions leave it out.
-    pub server: Option<IpAddr>,
+    /// The responding server.
+    pub server: IpAddr,
     /// Whether the responding server leads the cluster service.
     pub is_leader: bool,
 }

@@ -147,9 +147,7 @@ impl Poller {
         if !is_polled_externally {
             return Some(host_port(master, port));
         }
-        // An older server doesn't name itself, and counts as the one with the leader.
-        let has_polled_leader = announcement.server.is_none_or(|server| server == master);
-        if has_polled_leader {
+        if announcement.server == master {
             return Some(HostPort { host: polled.host.clone(), port });
         }
         self.warn_of_missing_addresses(polled, master, announcement.view.servers.len());

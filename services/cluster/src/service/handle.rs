@@ -226,11 +226,11 @@ impl Handle {
         self.0.view.accept(view).await
     }
 
-    /// Makes one attempt, since gateways poll, and a leader of an earlier version never accepts the call.
+    /// Makes one attempt, since gateways poll.
     pub async fn acme(&self, call: AcmeCall) -> Result<AcmeReply, Refusal> {
         let reply = tokio::time::timeout(CALL_TIMEOUT, self.try_call(&Call::Acme(call))).await.ok().flatten();
         let reply = reply.transpose()?.and_then(|reply| serde_json::from_value(reply).ok());
-        reply.ok_or_else(|| Reason::Unavailable.because("the cluster service has no leader of this version"))
+        reply.ok_or_else(|| Reason::Unavailable.because("the cluster service has no leader"))
     }
 
     pub async fn hosts(&self) -> Result<Vec<HostInfo>, ClusterError> {
@@ -282,7 +282,7 @@ impl Handle {
         Announcement {
             view: self.0.view.current(),
             master: self.0.master.get(),
-            server: Some(self.address()),
+            server: self.address(),
             is_leader: self.own_term().is_some(),
         }
     }

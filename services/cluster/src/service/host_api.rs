@@ -61,7 +61,7 @@ pub(super) fn routes() -> Router<Handle> {
         .route(holder_probe::PATH, post(holder_probe::respond))
 }
 
-/// During a rotation `fingerprint` selects the CA. Older clients send none, and know only the old one.
+/// During a rotation `fingerprint` selects the CA. A client that sends none gets the old one.
 async fn ca_certificate(State(handle): State<Handle>, uri: Uri) -> Result<impl IntoResponse, ApiError> {
     let query = Query::parse(uri.query().unwrap_or_default());
     let keys = handle.0.view.current().keys;
@@ -231,8 +231,7 @@ async fn stopped(
     let response = handle.client().send_request(&leader.address, &request).await;
     let status =
         response.map_err(|_| Reason::Unavailable.because("the leading master doesn't answer"))?.status;
-    // A master of an earlier version knows no such request, and waits for none.
-    if !status.is_success() && status != StatusCode::BAD_REQUEST {
+    if !status.is_success() {
         return Err(Reason::Unavailable.because(format!("the leading master responds with {status}")).into());
     }
     Ok(Json(Value::Null))

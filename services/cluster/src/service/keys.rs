@@ -145,7 +145,6 @@ pub(super) async fn record_retirements(handle: Handle) -> ClusterError {
         if handle.current_policy().is_some_and(|policy| policy.grants.tokens.key_retired() < retired_at) {
             let response = update_tokens(&handle, &json!({ "retire_key": { "time": retired_at } })).await;
             if !response.is_ok_and(|response| response.status.is_success()) {
-                // A master of an earlier version refuses it.
                 tokio::time::sleep(RECORD_RETRY_PAUSE).await;
             }
         }
@@ -201,7 +200,7 @@ fn stall(rotation: &Rotation, view: &ClusterView) -> Option<Problem> {
             ProblemKind::KeyRotationStalled,
             Subject::new("key", rotation.key),
             format!("its rotation waits for {}, so the old key stays valid", awaited.join(", ")),
-            "start or upgrade these servers, or remove them with `tepui servers remove`",
+            "start these servers, or remove them with `tepui servers remove`",
         )
     })
 }

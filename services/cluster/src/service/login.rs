@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use authority::now;
 use axum::extract::State;
 use http::{Method, StatusCode};
 use model::error_chain;
 use sdk::http::{HttpRequest, HttpResponse};
-use security::access::{Redemption, TokenScope};
+use security::access::Redemption;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use serving::{Json, audit};
@@ -16,10 +15,8 @@ use super::Handle;
 use crate::host::json_request;
 use crate::logic::{Call, CheckedLogin};
 use crate::messages::LoginRequest;
-use crate::{ApiError, DAY, Login, Reason, Refusal, User, host_port, token};
+use crate::{ApiError, Login, Reason, Refusal, User, host_port, token};
 
-/// Lifetime in seconds of a login that an older master can't track.
-const UNTRACKED_LIFETIME: u64 = 365 * DAY;
 /// How long a login waits for a master, which may be starting.
 const MASTER_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -50,26 +47,9 @@ pub(super) async fn login(
 
 async fn redeem(handle: &Handle, redemption: &Redemption) -> Result<Signed, ApiError> {
     let response = update_tokens(handle, &json!({ "redeem": redemption })).await?;
-    if response.status == StatusCode::METHOD_NOT_ALLOWED {
-        return redeem_untracked(handle, redemption).await;
-    }
     require_success(&response)?;
     let invalid = |_| Reason::Unavailable.because("the master's response is invalid");
     Ok(serde_json::from_slice(&response.body).map_err(invalid)?)
-}
-
-/// Makes the grant and signs the login here, since during an upgrade the leading master may not track logins yet.
-async fn redeem_untracked(handle: &Handle, redemption: &Redemption) -> Result<Signed, ApiError> {
-    let Redemption { invitation, is_repeated, .. } = redemption;
-    let record = handle.policy().await?.grants;
-    let limit = record.check_invitation(invitation, now());
-    let limit = limit.map_err(|lapse| super::token_api::lapsed(&lapse))?;
-    if !is_repeated && let Some(grant) = record.grant_of_invitation(invitation) {
-        require_success(&ask_master(handle, &json_request("/access", &json!({ "grant": grant }))).await?)?;
-    }
-    let scope = TokenScope { groups: Vec::new(), limits: limit.map(|limit| vec![limit]) };
-    let expires = now() + UNTRACKED_LIFETIME;
-    Ok(Signed { token: super::keys::token_key(handle)?.issue(&invitation.name, &scope, expires), expires })
 }
 
 fn require_success(response: &HttpResponse) -> Result<(), Refusal> {

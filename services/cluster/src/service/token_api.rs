@@ -165,7 +165,7 @@ async fn create(
     Ok(Json(CreatedToken { id: token.id(), token: token.reveal() }))
 }
 
-/// Refuses an invitation that its recipient couldn't accept. An earlier master doesn't know the request, and answers 400.
+/// Refuses an invitation that its recipient couldn't accept. Without the master's answer, the login checks that.
 async fn check_grant(handle: &Handle, grant: &Grant) -> Result<(), Refusal> {
     match super::login::update_tokens(handle, &json!({ "check_grant": grant })).await {
         Ok(response) if response.status == StatusCode::CONFLICT => {

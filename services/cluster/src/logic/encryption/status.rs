@@ -113,8 +113,8 @@ impl State {
         problems.extend(pairs.into_iter().take(MAX_PAIRS).map(|pair| self.broken_pair(pair, now)));
 
         if matches!(stage, Stage::Preparing | Stage::Routing) && self.reports.are_due(now) {
-            let cause = "encryption waits for it, since it is down or runs an earlier version";
-            let remedy = "start, upgrade or remove it";
+            let cause = "encryption waits for it, since it is down";
+            let remedy = "start or remove it";
             let pending =
                 |host| Problem::critical(ProblemKind::EncryptionPending, subject(host), cause, remedy);
             problems.extend(self.unconfirmed(now).map(pending));
