@@ -11,20 +11,17 @@ pub enum ErrorCode {
     /// A change adds, removes or renames persistent volumes.
     VolumesChanged,
     SubroleQuotaDisabled,
-    /// Only from masters that are older than workload policies.
-    PoliciesUnsupported,
     /// Agents still have addresses in the network of a team that is to be deleted.
     NetworkInUse,
 }
 
-/// Each code with its name in the header, and a part of the message of servers that send no codes: Mesos, Marathon,
-/// Chronos and earlier releases. Unlike current messages, those can't change.
-const CODES: [(ErrorCode, &str, &str); 5] = [
-    (ErrorCode::NetworkInUse, "network_in_use", "tasks use network '"),
-    (ErrorCode::JobNotFound, "job_not_found", "' not found\""),
-    (ErrorCode::VolumesChanged, "volumes_changed", "Persistent volumes can not be changed!"),
-    (ErrorCode::SubroleQuotaDisabled, "subrole_quota_disabled", " quota on nested role '"),
-    (ErrorCode::PoliciesUnsupported, "policies_unsupported", "unknown variant `policy`"),
+/// Each code with its name in the header, and a part of the message of servers that send no codes: Mesos, Marathon
+/// and Chronos. Unlike current messages, those can't change.
+const CODES: [(ErrorCode, &str, Option<&str>); 4] = [
+    (ErrorCode::NetworkInUse, "network_in_use", None),
+    (ErrorCode::JobNotFound, "job_not_found", Some("' not found\"")),
+    (ErrorCode::VolumesChanged, "volumes_changed", Some("Persistent volumes can not be changed!")),
+    (ErrorCode::SubroleQuotaDisabled, "subrole_quota_disabled", Some(" quota on nested role '")),
 ];
 
 impl ErrorCode {
@@ -40,7 +37,10 @@ impl ErrorCode {
         let body = String::from_utf8_lossy(body);
         // The body is searched only if there is no header, as from servers that send no codes.
         let entry = CODES.iter().find(|(_, name, text)| {
-            header.map_or_else(|| body.contains(text), |header| header == name.as_bytes())
+            header.map_or_else(
+                || text.is_some_and(|text| body.contains(text)),
+                |header| header == name.as_bytes(),
+            )
         });
         entry.map(|(code, ..)| *code)
     }
@@ -77,6 +77,7 @@ mod tests {
     fn error_code_falls_back_to_the_message_without_a_header() {
         for (code, _, text) in CODES {
             assert_eq!(ErrorCode::read(Some(code.name().as_bytes()), b"reworded"), Some(code));
+            let Some(text) = text else { continue };
             assert_eq!(ErrorCode::read(None, text.as_bytes()), Some(code));
             assert_eq!(ErrorCode::read(Some(b"a_newer_code"), text.as_bytes()), None);
         }

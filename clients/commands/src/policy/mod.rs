@@ -9,7 +9,6 @@ mod set;
 pub(super) mod workloads;
 
 use anyhow::Context as _;
-use api::ErrorCode;
 use clap::{Arg, ArgMatches, Command};
 use client::{Master, json_request};
 use command_line::connection::{ChronosFlag, ConnectionFlags, JsonFlag, MarathonFlag, MasterFlag};
@@ -97,13 +96,7 @@ pub(super) async fn change(
     change: &AccessChange,
     force: bool,
 ) -> anyhow::Result<AccessRecord> {
-    let sent = send(master, &json_request(&format!("/access?force={force}"), &json!(change))).await;
-    sent.map_err(|error| match error.downcast_ref().and_then(client::Error::code) {
-        Some(ErrorCode::PoliciesUnsupported) => {
-            anyhow::anyhow!("the master is older than this command and has no workload policies; upgrade it")
-        }
-        _ => error,
-    })
+    send(master, &json_request(&format!("/access?force={force}"), &json!(change))).await
 }
 
 async fn send(master: &Master, request: &HttpRequest) -> anyhow::Result<AccessRecord> {

@@ -43,7 +43,7 @@ pub async fn fetch(master: &Master, schedulers: &[Scheduler<'_>]) -> SecretUsers
     let mut definitions = Vec::new();
     let mut unknown = Vec::new();
     for scheduler in schedulers {
-        let is_registered = inventory.tasks.iter().any(|tasks| tasks.schedulers.contains(scheduler.name));
+        let is_registered = inventory.tasks.schedulers.contains(scheduler.name);
         if scheduler.is_optional && !is_registered {
             continue;
         }

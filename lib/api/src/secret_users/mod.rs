@@ -108,11 +108,7 @@ impl SecretUsers {
             ..SecretUsers::default()
         };
 
-        let no_tasks = LiveTasks::default();
-        let tasks = inventory.tasks.as_ref().unwrap_or(&no_tasks);
-        if inventory.tasks.is_none() {
-            users.unknown.push("the master runs an earlier version".to_owned());
-        }
+        let tasks = &inventory.tasks;
         if tasks.awaits_agents {
             users.unknown.push("some agents are not back since the master's election".to_owned());
         }

@@ -12,13 +12,12 @@ pub const DEFINITIONS_PATH: &str = "/overview/secrets";
 
 /// The secrets and tasks that a client may see.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
 pub struct Inventory {
     pub secrets: Vec<ListedSecret>,
     /// Whether secrets may be hidden from the client.
+    #[serde(default)]
     pub partial: bool,
-    /// `None` from earlier versions.
-    pub tasks: Option<LiveTasks>,
+    pub tasks: LiveTasks,
 }
 
 #[derive(Debug, Deserialize)]

@@ -60,7 +60,7 @@ fn a_new_shared_secret_must_not_replace_what_a_plain_name_gives() {
 
 #[test]
 fn a_missing_secret_with_a_plain_name_is_missing_in_the_team() {
-    let missing = lines(&users(json!({"tasks": {}})), &ProblemKind::SecretMissing);
+    let missing = lines(&users(json!({"secrets": [], "tasks": {}})), &ProblemKind::SecretMissing);
     let line = missing.iter().find(|line| line.starts_with("app /shop/web:")).unwrap();
     assert!(line.contains("run `tepui secret set /shop/db`"), "{line}");
 }
@@ -107,8 +107,9 @@ fn tasks_from_before_revisions_are_outdated_once_the_value_changes() {
 
 #[test]
 fn incomplete_reports_never_say_unused_or_missing() {
-    let earlier_master = users(json!({"secrets": [{"path": "/shop/spare"}], "partial": true}));
-    for users in [earlier_master, SecretUsers::unavailable("no master".to_owned())] {
+    let tasks = json!({"awaits_agents": true});
+    let new_master = users(json!({"secrets": [{"path": "/shop/spare"}], "partial": true, "tasks": tasks}));
+    for users in [new_master, SecretUsers::unavailable("no master".to_owned())] {
         assert_eq!(users.summary("/shop/spare"), "unknown");
         assert!(users.caveat().is_some() && users.problems().is_empty());
     }

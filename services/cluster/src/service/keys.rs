@@ -38,7 +38,7 @@ pub(super) fn routes() -> Router<Handle> {
     Router::new().route(KEYS_PATH, get(list).post(change)).route(RENEW_LOGIN_PATH, post(renew_login))
 }
 
-pub(super) fn token_key(handle: &Handle) -> Result<jwt::Key, ClusterError> {
+fn token_key(handle: &Handle) -> Result<jwt::Key, ClusterError> {
     Ok(jwt::Key::read("jwt_secret_key", &handle.layout().key(KeyFile::Jwt))?)
 }
 

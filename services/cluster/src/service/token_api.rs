@@ -31,7 +31,7 @@ pub(super) fn routes() -> Router<Handle> {
         .route("/cluster/tokens/{id}", delete(revoke).post(adopt))
 }
 
-pub(super) fn lapsed(lapse: &Lapse) -> Refusal {
+fn lapsed(lapse: &Lapse) -> Refusal {
     Reason::Denied.because(format!("the join token is no longer valid: {lapse}; ask for a new one"))
 }
 
