@@ -33,7 +33,7 @@ const EXPIRY_MARGIN: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Standby {
     ReachesMaster,
-    /// It doesn't reach the master either, or is of an earlier version and can't tell.
+    /// It doesn't reach the master either, or can't tell.
     NoBetter,
     /// It keeps its ZooKeeper session, so the leader is probably the one that is isolated.
     Unreachable,

@@ -14,7 +14,7 @@ const ASSUMPTION_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug, Default)]
 pub struct KnownVolumes {
     pub map: VolumeMap,
-    /// Whether the master of this session has sent records. An older one has none.
+    /// Whether the master of this session has sent records. Apache Mesos has none.
     pub is_tracked: bool,
     assumed: CowMap<String, Assumption>,
 }

@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 
 use crate::{ApiError, Outgoing, SchedulerLogic, TermEnd};
 
-/// Key of the record with the grants. Earlier versions ignore it.
+/// Key of the record with the grants.
 const RECORD_KEY: &str = "grants";
 
 /// Decides what clients of a scheduler may do. Clones share the same grants.

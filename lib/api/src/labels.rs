@@ -37,7 +37,7 @@ pub const PROPAGATION_LABEL: &str = "tepui.propagation";
 /// On each service of a stack with `--in_place`: the project's directory and its host.
 pub const IN_PLACE_LABEL: &str = "tepui.in_place";
 /// Precedes that directory in a key of [`model::stacks::StackSettings::hosts`], which is how a stack keeps `--in_place`.
-/// Those keys outlast `down`, and earlier masters and clients would drop a new field.
+/// Those keys outlast `down`, and stored records have it there.
 pub const IN_PLACE_PREFIX: &str = "in_place:";
 /// The mount points of the host paths that belong to a Compose project, as a JSON array. The disk guard counts them.
 pub const PROJECT_PATHS_LABEL: &str = "tepui.project_paths";

@@ -79,7 +79,7 @@ pub fn service_of(task_id: &str) -> Option<String> {
 
 /// The stack of a task with these labels for its stack and its path; empty if it has none.
 pub fn stack_of(task_id: &str, stack_label: Option<&str>, path_label: Option<&str>) -> String {
-    // Earlier versions don't label the tasks of jobs. The job `STACK-SERVICE` has the path `/STACK/STACK-SERVICE`.
+    // A stored task of a job may lack the stack's label. The job `STACK-SERVICE` has the path `/STACK/STACK-SERVICE`.
     let stack_of_job = || {
         let job = JobRun::parse(task_id)?.job;
         let stack = path_label?.strip_prefix('/')?.strip_suffix(job)?.strip_suffix('/')?;

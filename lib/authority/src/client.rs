@@ -54,7 +54,7 @@ fn response_error(server: &HostPort, response: &HttpResponse) -> ClusterError {
     }
     let body: serde_json::Value = serde_json::from_slice(&response.body).unwrap_or_default();
     match (response.status, body["message"].as_str()) {
-        // Older versions of `tepui ca` send no reason.
+        // The server's check of permissions sends no reason.
         (StatusCode::FORBIDDEN, Some(message)) if body["reason"].is_null() => {
             Reason::Denied.because(message).into()
         }

@@ -25,7 +25,7 @@ pub struct Pin<'a> {
     pub pem: &'a [u8],
 }
 
-/// One line for any shell. It skips the servers that are down, or too old to have the script.
+/// One line for any shell. It skips the servers that are down.
 pub fn command(servers: &[HostPort], pin: &Pin<'_>) -> String {
     let servers = Vec::from_iter(servers.iter().map(HostPort::to_string)).join(" ");
     let checksum = hex::encode(digest(&SHA256, pin.pem));

@@ -13,7 +13,7 @@ use crate::lease::BootInstant;
 
 /// Prefix of a candidate's node; ten digits follow. Mesos: the content is a MasterInfo in JSON.
 pub const LABEL: &str = "json.info_";
-/// Prefix in older versions. Mesos: the content is a MasterInfo in protobuf.
+/// Prefix in older versions of Mesos, where the content is a MasterInfo in protobuf.
 const OLD_LABEL: &str = "info_";
 /// Maximum size of a candidate's node, in bytes.
 const MAX_CONTENT: usize = 64 << 10;

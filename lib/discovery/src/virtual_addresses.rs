@@ -110,7 +110,7 @@ impl VirtualAddressPoller {
                 let answer = serde_json::from_slice(&response.body).map_err(|error| error.to_string())?;
                 Ok(named(answer))
             }
-            // A master of an older version.
+            // Apache Mesos.
             StatusCode::NOT_FOUND => Ok(None),
             status => Err(format!("{status}: {}", response.message())),
         }

@@ -17,8 +17,7 @@ pub const MAX_HISTORY: usize = 20;
 /// Maximum number of host paths that an agent is asked about at once.
 pub const MAX_LOCATED_PATHS: usize = 1000;
 
-/// The entry of [`StackSettings::legacy`] that says whether a stack has `/.dockerenv`: `true` or `false`. Earlier masters and
-/// clients would drop a new field.
+/// The entry of [`StackSettings::legacy`] that says whether a stack has `/.dockerenv`: `true` or `false`.
 pub const DOCKERENV_KEY: &str = "/dockerenv";
 
 /// What an agent's host has at a path, from least to most.

@@ -1,7 +1,7 @@
 //! Default routes: an app gets the traffic that no route matches on the HTTP or HTTPS port of the ingress.
 //!
 //! The label `tepui.default_route.80=0` names a port of the ingress, and the index of the app's port. It needs the claim
-//! [`Claim::catch_all`](crate::claims::Claim::catch_all). Older gateways ignore the label.
+//! [`Claim::catch_all`](crate::claims::Claim::catch_all).
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

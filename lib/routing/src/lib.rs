@@ -12,5 +12,4 @@ pub mod route_check;
 pub mod warning;
 
 /// The entry of [`model::stacks::StackSettings::legacy`] that names the Traefik service for which the ingress stands in.
-/// Earlier masters and clients would drop a new field.
 pub const STAND_IN_KEY: &str = "/traefik";

@@ -89,7 +89,7 @@ async fn missing(
     // A failed refresh is ignored: one of two servers can be removed without a majority.
     let _ = tokio::time::timeout(LIST_TIMEOUT, registry.refresh()).await;
     let mut visible = Vec::new();
-    // Earlier versions of `tepui servers remove` ignore errors, so only an entry keeps them from removing the last copy.
+    // This entry keeps `tepui servers remove` from removing the last copy.
     if !registry.has_caught_up() {
         visible.push("images that are not yet in this server's catalog".to_owned());
     }

@@ -103,7 +103,7 @@ pub struct Catalog {
     pub(crate) backed_up: i64,
     /// How long servers have run with this catalog.
     pub(crate) uptime: i64,
-    /// None if an earlier release has made the last restore.
+    /// A stored catalog may lack it.
     pub(crate) pause: Option<Pause>,
 }
 
@@ -193,7 +193,7 @@ impl Catalog {
             }
 
             let roots = records.live().filter(|&(digest, entry)| {
-                // Both clocks must agree: the wall clock may have jumped, and earlier releases record no uptime.
+                // Both clocks must agree: the wall clock may have jumped, and a stored catalog may have no uptime.
                 let is_young = now - entry.stamp < WEEK || self.uptime - entry.value.uptime < WEEK;
                 is_young || tagged.contains(digest) || uses.has_digest(digest)
             });

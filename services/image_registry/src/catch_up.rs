@@ -1,6 +1,6 @@
 //! Keeps a new server from counting for a majority until it has read the catalog of the others.
 //!
-//! A file marks the servers that have yet to catch up, so those of earlier releases and those without images count.
+//! A file marks the servers that have yet to catch up, so those without it count, even if they have no images.
 //! Only the catalog matters here: missing blobs are fetched on demand, and reported by the upkeep.
 
 use std::path::Path;

@@ -30,7 +30,7 @@ impl Period {
     /// Parses `P1M`, `P1DT12H` or `PT30S`. Negative periods are refused.
     pub fn new(text: &str) -> Result<Period, String> {
         let text = text.trim().to_ascii_uppercase();
-        // Chronos: a period without fields is zero, and is written as `PT0S`. Earlier versions can read only that form.
+        // Chronos: a period without fields is zero, and is written as `PT0S`.
         let text = if text == "P" { "PT0S".to_owned() } else { text };
 
         let bad = || format!("'{text}' is not a valid period; expected one such as PT24H, P1D or P1M");

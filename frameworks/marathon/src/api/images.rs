@@ -104,7 +104,7 @@ impl ApiRequest {
             lookup.is_pull && order.image.force && is_current_unknown && choice.image.is_some();
         if is_unsupported && order.image.force && (lookup.is_pull || !is_current_unknown) {
             choice.warning =
-                Some(format!("{name} may be outdated: no connected agent is new enough to resolve tags"));
+                Some(format!("{name} may be outdated: the master couldn't have its tag resolved"));
         }
         choice
     }

@@ -121,7 +121,7 @@ impl Api {
                 Ok(networks) => return Some(networks),
                 Err(error) => error.to_string(),
             },
-            // Older masters and Apache Mesos lack this endpoint.
+            // Apache Mesos lacks this endpoint.
             Ok(response) if response.status == StatusCode::NOT_FOUND => return None,
             Ok(response) => format!("HTTP {}", response.status.as_u16()),
             Err(why) => why.to_string(),

@@ -1,7 +1,7 @@
 //! Derives from an app's definition what the placement rule of [`model::volumes`] needs to know.
 //!
-//! Earlier versions placed apps by their own record of host names. It is still written for them, since leaders of both
-//! versions alternate during an upgrade, and it is read only until the master knows which copy an app uses.
+//! The scheduler also stores the hosts of each app's volumes. They count until the master knows which copy an app uses:
+//! Apache Mesos never does, and a master that has lost its registry doesn't at first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +36,7 @@ pub(super) struct VolumePlaces {
     pub placement: Result<Placement, Obstacle>,
     /// A volume that doesn't exist and may not be created. A launch would only fail, and count against its agent.
     pub absent: Option<String>,
-    /// The hosts of the volumes without a record, because the master is older or has lost its registry.
+    /// The hosts of the volumes without a record, because the master is Apache Mesos or has lost its registry.
     pub last_hosts: VolumeHosts,
     /// The replica that these fields describe.
     replica: u32,
@@ -333,7 +333,7 @@ impl State {
         let known_volumes = &mut self.volumes.known;
         known_volumes.assume(now.instant, &demand, &instance.agent);
 
-        // The rest keeps the record of hosts up to date, which earlier versions of the scheduler read.
+        // The rest keeps the record of hosts up to date.
         let old_record = self.volumes.last_hosts.get(id).cloned().unwrap_or_default();
         let mut record = VolumeHosts::clone(&old_record);
         for path in demand.mounts.keys().filter(|path| demand.terms.copies.is_some() && demand.mounts[*path])

@@ -293,7 +293,7 @@ impl State {
         }
     }
 
-    /// Handles an agent's answer. `None` means that it can't list ports, for example because it is too old.
+    /// Handles an agent's answer. `None` means that it can't list ports, for example because it runs Apache Mesos.
     pub(super) fn on_listeners(
         &mut self,
         now: Moment,

@@ -175,7 +175,7 @@ impl StoredState {
     }
 }
 
-/// Reads when an instance gets its KILL. Records of earlier builds only have a boolean.
+/// Reads when an instance gets its KILL. A stored record may have only a boolean.
 pub(super) fn stopping<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Version>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]

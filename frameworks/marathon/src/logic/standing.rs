@@ -102,7 +102,7 @@ impl ReservationUse {
     }
 }
 
-/// The fields in a stored record, which leaders of earlier releases read and write, too.
+/// The fields in a stored record.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct StoredFlags {
@@ -118,7 +118,6 @@ struct StoredFlags {
     returned: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     released: Option<Version>,
-    /// Earlier releases ignore it, and take the reservation for active.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     contested: bool,
 }

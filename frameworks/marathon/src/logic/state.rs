@@ -290,7 +290,7 @@ pub struct Instance {
     /// Its number among the instances of a Compose service or of an app with named volumes, from 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replica: Option<u32>,
-    /// Set while its agent is lost. Leaders of earlier releases neither read nor clear it.
+    /// Set while its agent is lost. A stored one may be outdated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub loss: Option<Loss>,
     /// The other apps that have run beside it on the same data, each with one of its configs. Written with a delay.

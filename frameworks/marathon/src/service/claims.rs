@@ -162,7 +162,6 @@ impl ClaimClient {
         let response = self.master.send(request, REQUEST_TIMEOUT).await.map_err(|why| why.to_string())?;
         match response.status {
             status if status.is_success() || status == StatusCode::CONFLICT => Ok(response),
-            StatusCode::NOT_FOUND => Err("the master doesn't support claims; upgrade it".to_owned()),
             status => Err(format!("{status} {}", response.message())),
         }
     }

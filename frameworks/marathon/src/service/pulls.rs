@@ -70,7 +70,7 @@ async fn send(master: &MasterClient, order: &PullOrder) -> Option<PullResponse> 
         StatusCode::OK => return serde_json::from_slice(&response.body).ok(),
         // The name or the secret would fail a launch, too.
         StatusCode::BAD_REQUEST | StatusCode::CONFLICT => PullState::Failed,
-        // An older master.
+        // Apache Mesos.
         StatusCode::NOT_FOUND => PullState::Unsupported,
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
             if !request.agents.is_empty() {

@@ -99,7 +99,7 @@ fn app_waits_for_its_volume_until_that_is_forgotten() {
 }
 
 #[test]
-fn app_keeps_its_host_under_an_older_master_and_among_adopted_copies() {
+fn app_keeps_its_host_under_mesos_and_among_adopted_copies() {
     assert_eq!(agents(&after_first_run().offer(&SMALL_AND_LARGE)), ["a0"]);
     let mut scheduler = after_first_run();
     // The master has lost its registry, and a0 is not back yet.

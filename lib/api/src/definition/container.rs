@@ -143,9 +143,6 @@ impl External {
     /// the labels of [`model::project_files`] and the image at its `SOURCE_PREFIX` are relative to the volume's top. They
     /// are copied before the subpath is resolved. A mount brings [only](model::project_files::CopiedDirectory::only) the
     /// files of its subpath.
-    ///
-    /// Older schedulers and agents refuse the option, and newer agents refuse it from an older master. Clients find out
-    /// from `mounts_subpaths` in [`model::services::PortReport`] and [`model::volumes::VolumeList`].
     pub fn set_subpath(&mut self, subpath: &str) {
         self.options.edit().insert("dvdi/subpath".to_owned(), subpath.into());
     }

@@ -14,7 +14,7 @@ pub use apps::*;
 pub use jobs::*;
 pub use progress::{AppProgress, StackStatus};
 
-/// Declares response types with public fields. The server may be an older tepui, Mesos, Marathon or Chronos, so unknown
+/// Declares response types with public fields. The server may be another release of tepui, Mesos, Marathon or Chronos, so unknown
 /// keys are ignored, and a key that is missing, null or of another type gets its default value.
 ///
 /// The fields after `strict` may only be missing. Commands decide from them, so a value that can't be read is an error.

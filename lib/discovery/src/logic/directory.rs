@@ -54,7 +54,7 @@ impl Directory {
         if let Some(published) = task.published {
             return published;
         }
-        // The leader is an older version, whose events have only these facts.
+        // The leader is Apache Mesos, whose events have only these facts.
         if !is_alive(task) {
             return Endpoint::DOWN;
         }
@@ -134,7 +134,7 @@ impl Directory {
     }
 }
 
-/// Whether a task is not down according to the master. With an older master: whether it runs or is being killed.
+/// Whether a task is not down according to the master. With Apache Mesos: whether it runs or is being killed.
 fn is_alive(task: &Task) -> bool {
     task.published
         .map_or(task.is_running || task.is_ending, |endpoint| endpoint.status != EndpointStatus::Down)

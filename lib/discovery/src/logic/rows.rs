@@ -35,7 +35,7 @@ pub struct Framework {
 pub struct Task {
     pub name: String,
     pub agent: AgentId,
-    /// Its endpoint according to the master. Older masters send none: see [`Directory::endpoint`](super::Directory::endpoint).
+    /// Its endpoint according to the master. Apache Mesos sends none: see [`Directory::endpoint`](super::Directory::endpoint).
     pub published: Option<Endpoint>,
     /// Whether it is in TASK_RUNNING.
     pub is_running: bool,

@@ -21,8 +21,7 @@ pub struct ClaimVerdict {
     /// Claims that it doesn't own. They are strings, since a newer master may know more kinds.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub unowned: BTreeSet<String>,
-    /// Whether the task of a team owns `host:*`. An older master doesn't know that a default route needs this claim, and
-    /// leaves it out of `unowned`.
+    /// Whether the task of a team owns `host:*`. A verdict in a stored state file may lack that claim in `unowned`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_catch_all: bool,
 }

@@ -68,7 +68,7 @@ pub async fn open_agent(
     match (outcome, token) {
         (Ok(admission), token) => {
             let stored = store_certificate(layout, &admission);
-            // An equal version counts too: an earlier release has cached the view without the fields that it doesn't know.
+            // An equal version counts too: a stored view lacks the fields that its writer didn't know.
             if !member.view.is_newer_than(&admission.view) {
                 member.view = admission.view;
             }

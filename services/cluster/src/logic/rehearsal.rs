@@ -49,7 +49,7 @@ impl State {
         Ok(())
     }
 
-    /// A server of an earlier version would run the schedules, and write to the backup target.
+    /// A rehearsal stays a cluster of one server.
     pub(super) fn refuse_server_in_rehearsal(&self, kind: TokenKind) -> Result<(), Refusal> {
         if kind == TokenKind::Server && self.view.is_rehearsal() {
             return Err(Reason::Conflict.because("a rehearsal has only one server; it can have more agents"));

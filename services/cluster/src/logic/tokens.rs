@@ -14,12 +14,11 @@ pub(crate) const MAX_TOKENS: usize = 1000;
 /// How long a client whose response was lost can repeat its login, in seconds.
 const REPEAT_TIME: u64 = 60;
 
-/// The invitation behind a user token. Older servers read it as a [`User`](crate::User).
+/// The invitation behind a user token.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct CheckedLogin {
     #[serde(flatten)]
     pub(crate) invitation: Invitation,
-    #[serde(default)]
     pub(crate) is_repeated: bool,
 }
 

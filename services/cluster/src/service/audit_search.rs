@@ -1,7 +1,7 @@
 //! `GET /cluster/audit?search=true`: searches the audit logs of all components on all servers.
 //!
 //! Standbys are asked as well, since a former leader keeps its entries. The requests have the client's own credentials, so
-//! a component of an older version refuses a team's admin instead of returning every entry.
+//! each component returns only what the client may see.
 
 use std::time::Duration;
 

@@ -77,7 +77,7 @@ impl StoppedHosts {
             {
                 pause =
                     if matches!(answer.status.as_u16(), 401 | 403) { REFUSAL_PAUSE } else { POLL_INTERVAL };
-                // An older Marathon answers with an error.
+                // The original Marathon answers with an error.
                 if let Ok(hosts) = serde_json::from_slice(&answer.body) {
                     self.set(hosts);
                 }

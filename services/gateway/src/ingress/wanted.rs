@@ -40,7 +40,7 @@ pub(super) async fn follow(client: HttpClient, marathon: MarathonAddress, wanted
             if matches!(answer.status.as_u16(), 401 | 403) {
                 pause = REFUSAL_PAUSE;
             }
-            // An older Marathon answers with an error.
+            // The original Marathon answers with an error.
             if answer.status.is_client_error() {
                 publish(Wanted::Unavailable);
             } else if let Ok(paths) = serde_json::from_slice(&answer.body) {

@@ -50,7 +50,7 @@ pub struct IssuedToken {
     pub limit: Option<(Role, Path)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maker: Option<Maker>,
-    /// The id of the key that has last signed it. Logins of older versions have none.
+    /// The id of the key that has last signed it. A stored login may have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
 }

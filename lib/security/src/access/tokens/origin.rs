@@ -24,7 +24,7 @@ pub struct Maker {
     pub version: u64,
 }
 
-/// The circumstances in which a join token was created. The default stands for a token of an older version.
+/// The circumstances in which a join token was created. The default stands for a stored token without them.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Origin {
     /// None for root on a server.

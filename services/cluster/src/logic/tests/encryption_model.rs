@@ -389,7 +389,7 @@ fn the_switch_is_confirmed_once_the_overlay_has_been_probed() {
         (status.unconfirmed.len(), status.problems.len())
     };
 
-    assert_eq!(report(2, 3, Some(PathFault::DropsLarge)), (0, 0), "an earlier version lists no peers");
+    assert_eq!(report(2, 3, Some(PathFault::DropsLarge)), (0, 0), "its peer has not reported yet");
     assert_eq!(report(3, 2, None), (2, 0));
     assert_eq!(report(3, 2, Some(PathFault::DropsLarge)), (0, 1));
 }

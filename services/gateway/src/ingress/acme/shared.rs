@@ -1,7 +1,7 @@
 //! Shares the account and certificates through the cluster service, whose store is replicated and backed up.
 //!
 //! Each gateway keeps all files in its own directory, so it starts and serves without a leader. They are synchronized in
-//! both directions and the newer one wins. That also adopts the certificates of an earlier version, and refills the
+//! both directions and the newer one wins. That also adopts the certificates that only a gateway has stored, and refills the
 //! store after a restore or a new key.
 
 use std::collections::BTreeMap;

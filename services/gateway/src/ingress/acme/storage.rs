@@ -57,7 +57,7 @@ impl Storage {
         }
     }
 
-    /// Takes the lock for creating the account. Earlier versions hold the same one during each order.
+    /// Takes the lock for creating the account.
     pub(super) fn try_lock_account(&self) -> io::Result<Option<File>> {
         try_lock(&self.0.join(".lock"))
     }
