@@ -160,7 +160,7 @@ impl Frame {
         self.notes.push(format!("{message}. {}", why.text()));
     }
 
-    /// A part of the page that an older server may lack, or hide from this user. A failed read gets a note.
+    /// A part of the page that a server may lack, or hide from this user. A failed read gets a note.
     pub fn optional_part<T: Default>(&mut self, subject: &str, read: Result<T, RequestError>) -> T {
         if let Err(why) = &read
             && !why.is_unavailable()

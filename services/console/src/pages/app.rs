@@ -46,7 +46,7 @@ const MAX_INSTANCES: usize = 200;
 /// Maximum number of changes listed per version, and of characters per value.
 const MAX_CHANGES: usize = 10;
 const MAX_VALUE_LENGTH: usize = 120;
-/// Timeout for the addresses, which older Marathon versions don't report.
+/// Timeout for the addresses.
 const ADDRESSES_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Template)]

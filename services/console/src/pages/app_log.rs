@@ -204,7 +204,7 @@ impl MergedLog {
                 match result {
                     Ok(matches) => {
                         if is_stored {
-                            log.note_omissions(sources[index].label, &search, &matches);
+                            log.note_omissions(sources[index].label, &matches);
                         }
                         indexes.push(index);
                         files.push(matches);
@@ -242,17 +242,12 @@ impl MergedLog {
     }
 
     /// Says what a search has left out for another reason than a full page.
-    fn note_omissions(&mut self, label: &str, search: &LogSearch, matches: &Matches) {
+    fn note_omissions(&mut self, label: &str, matches: &Matches) {
         if let Some(note) = limit_note(label, matches) {
             self.note(note);
         }
         if matches.removed > 0 {
             self.note(format!("Log rotation has removed older output of {label}."));
-        }
-        if !search.context.is_empty() && !matches.has_context && !matches.lines.is_empty() {
-            self.note(format!(
-                "The agent of {label} is of an older version, which finds matches without their context."
-            ));
         }
     }
 }
@@ -270,37 +265,18 @@ impl Source<'_> {
             return Ok(Matches::default());
         }
 
-        // `Ok(None)` means that the agent is too old to search the stored log.
-        let searching = async {
-            match files::search(request, task, file, &search).await {
-                // A 404 without a message means that the agent is too old to have the search route.
-                Err(RequestError::Refused(StatusCode::NOT_FOUND, why)) if why.is_empty() => {
-                    if is_stored {
-                        Ok(None)
-                    } else {
-                        files::search_end(request, task, file, &search).await.map(Some)
-                    }
-                }
-                Err(RequestError::Refused(StatusCode::NOT_FOUND, _)) => Ok(Some(Matches::default())),
-                found => found.map(Some),
-            }
-        };
-
+        let searching = files::search(request, task, file, &search);
         let timeout = if is_stored { RESPONSE_TIMEOUT } else { TIMEOUT };
         match tokio::time::timeout(timeout, Box::pin(searching)).await {
-            Ok(Ok(Some(matches)))
-                if search.until.is_some() && !matches.has_until && !matches.lines.is_empty() =>
-            {
+            Ok(Ok(matches)) if search.until.is_some() && !matches.has_until && !matches.lines.is_empty() => {
                 Err(format!(
-                    "The log of {label} is left out, because it has no timestamps or its agent is of an older version. \
-                     Leave “Until” empty to include it."
+                    "The log of {label} is left out, because it has no timestamps. Leave “Until” empty to include it."
                 ))
             }
-            Ok(Ok(Some(matches))) => Ok(matches),
-            Ok(Ok(None)) => Err(format!(
-                "The agent of {label} is of an older version, which can't search or page logs. Upgrade it, or download \
-                 the log from the task's page."
-            )),
+            Ok(Ok(matches)) => Ok(matches),
+            Ok(Err(RequestError::Refused(StatusCode::NOT_FOUND, why))) if !why.is_empty() => {
+                Ok(Matches::default())
+            }
             Ok(Err(why)) => {
                 Err(format!("The log of {label} can't be read. {}", super::task::agent_failure(&why)))
             }

@@ -16,7 +16,7 @@ pub async fn read(request: &PageRequest, parameters: &[(&str, &str)]) -> Result<
     let path = link("/overview/apps", parameters);
     request.marathon()?.get(&path).await.map_err(|why| match why {
         RequestError::Refused(StatusCode::NOT_FOUND, _) => {
-            let why = "This Marathon has no app overview. The console needs tepui's Marathon, in this version or later.";
+            let why = "This Marathon has no app overview. The console needs tepui's Marathon.";
             RequestError::Refused(StatusCode::NOT_IMPLEMENTED, why.to_owned())
         }
         why => why,

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use client::delegated::RequestError;
-use http::StatusCode;
 use model::traffic::{
     AppTraffic, Failure, INSTANCE_REPLACED, TRAFFIC_PATH, TRAFFIC_POINTS, TRAFFIC_STEP, Traffic,
     format_latency,
@@ -66,9 +64,6 @@ pub async fn read(request: &PageRequest, id: &str) -> Requests {
     let path = link(TRAFFIC_PATH, &[("path", id)]);
     match request.master().get_within::<AppTraffic>(&path, TIMEOUT).await {
         Ok(traffic) => Requests::new(&traffic),
-        Err(RequestError::Refused(StatusCode::NOT_FOUND, _)) => {
-            Requests { charts: None, notes: vec!["The leading server is too old to record them.".to_owned()] }
-        }
         Err(why) => Requests { charts: None, notes: vec![format!("They are unknown. {}", why.text())] },
     }
 }

@@ -8,9 +8,8 @@ use client::{Chunk, File};
 use futures_util::stream::unfold;
 use http::StatusCode;
 use http::header::{CONTENT_DISPOSITION, HeaderValue};
-use model::log_search::{Block, Limit, LogSearch, Matches, RESPONSE_TIMEOUT, Stop};
+use model::log_search::{LogSearch, Matches, RESPONSE_TIMEOUT};
 use model::overview::{Task, TaskDetails};
-use model::sandbox::{FILES, OUTPUT_TIMES};
 use sdk::http::HttpRequest;
 use serde_json::json;
 use wire::query::encode;
@@ -174,37 +173,6 @@ pub async fn search(
 ) -> Result<Matches, RequestError> {
     let path = format!("{}&{}", sandbox_path(task, "search", file), search.query());
     request.master().get_within(&path, RESPONSE_TIMEOUT).await
-}
-
-/// Reads the end of a file and searches it here, for agents of older versions.
-pub async fn search_end(
-    request: &PageRequest,
-    task: &Task,
-    file: &str,
-    search: &LogSearch,
-) -> Result<Matches, RequestError> {
-    let invalid = |why: std::io::Error| RequestError::InvalidResponse(why.to_string());
-    let block = last_lines(request, task, file).await?;
-    // The closure tells the search whether its time is up; here it never is.
-    let mut matches = search.run(&block, &|| false).map_err(invalid)?;
-    if block.offset > 0 {
-        matches.stop.get_or_insert(Stop { offset: block.offset, limit: Limit::Bytes });
-    }
-    if let Some(index) = FILES.iter().position(|name| *name == file) {
-        let times = last_lines(request, task, OUTPUT_TIMES).await?;
-        search.add_times(&mut matches, index, &times, &|| false).map_err(invalid)?;
-    }
-    Ok(matches)
-}
-
-/// Reads the last whole lines of a file. A missing file counts as empty.
-async fn last_lines(request: &PageRequest, task: &Task, file: &str) -> Result<Block, RequestError> {
-    let chunk = match read(request, task, file, None).await {
-        Err(RequestError::Refused(StatusCode::NOT_FOUND, _)) => return Ok(Block::default()),
-        other => other?.0,
-    };
-    let start = first_line_start(&chunk);
-    Ok(Block { offset: chunk.offset + start as u64, data: chunk.data[start..].into() })
 }
 
 /// The offset in the file after a chunk. If a character is cut at the end, the next chunk begins with it. Invalid UTF-8

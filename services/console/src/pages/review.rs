@@ -31,14 +31,13 @@ pub struct ReviewPage {
     base: String,
     /// The deployed definition.
     opened: String,
-    /// None if this Marathon doesn't support dry runs.
-    dry_run: Option<DryRun>,
+    dry_run: DryRun,
 }
 
 impl ReviewPage {
     /// Whether the dry run has found no changes.
     fn is_same(&self) -> bool {
-        self.dry_run.as_ref().is_some_and(|dry_run| dry_run.changes.is_empty())
+        self.dry_run.changes.is_empty()
     }
 }
 
@@ -48,21 +47,12 @@ pub fn whole(path: &str, dry_run: &str) -> String {
     link(path, &[("partialUpdate", "false"), ("force", "true"), ("dryRun", dry_run)])
 }
 
-/// Requests a dry run from Marathon; `None` if its version has no dry runs.
-async fn try_out(
-    request: &PageRequest,
-    id: &str,
-    definition: &Value,
-) -> Result<Option<DryRun>, RequestError> {
+/// Requests a dry run from Marathon.
+async fn try_out(request: &PageRequest, id: &str, definition: &Value) -> Result<DryRun, RequestError> {
     let path = whole(&definition_path(id, definition), "true");
-    // Marathon versions without dry runs refuse POST here, but would execute a PUT.
-    match request.marathon()?.change(Method::POST, &path, Some(definition)).await {
-        Ok(answer) => serde_json::from_slice(&answer.body)
-            .map(Some)
-            .map_err(|why| RequestError::InvalidResponse(why.to_string())),
-        Err(RequestError::Refused(StatusCode::METHOD_NOT_ALLOWED, _)) => Ok(None),
-        Err(why) => Err(why),
-    }
+    // The original Marathon refuses POST here, but would execute a PUT.
+    let answer = request.marathon()?.change(Method::POST, &path, Some(definition)).await?;
+    serde_json::from_slice(&answer.body).map_err(|why| RequestError::InvalidResponse(why.to_string()))
 }
 
 /// Renders the preview of a changed definition.
@@ -96,24 +86,22 @@ mod tests {
     #[test]
     fn changes_are_shown_as_text() {
         let evil = "<script>alert(1)</script>";
-        let render = |dry_run: Option<Value>| {
-            let dry_run = dry_run.map(|dry_run| serde_json::from_value(dry_run).unwrap());
+        let render = |dry_run: Value| {
+            let dry_run = serde_json::from_value(dry_run).unwrap();
             let base = json!({"cmd": evil}).to_string();
             ReviewPage { frame: frame(), id: "/web".to_owned(), opened: base.clone(), base, dry_run }
                 .render()
                 .unwrap()
         };
         let change = json!({"field": "env.A", "old": null, "new": evil});
-        let html = render(Some(
-            json!({"changes": [change], "replacesInstances": true, "warnings": [evil], "steps": []}),
-        ));
+        let html =
+            render(json!({"changes": [change], "replacesInstances": true, "warnings": [evil], "steps": []}));
         assert!(
             html.contains("All instances are replaced")
                 && html.contains("Variable A")
                 && !html.contains(evil),
             "{html}"
         );
-        assert!(render(Some(json!({"changes": []}))).contains("Nothing would change"));
-        assert!(render(None).contains("Deploy"));
+        assert!(render(json!({"changes": []})).contains("Nothing would change"));
     }
 }

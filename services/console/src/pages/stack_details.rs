@@ -131,7 +131,7 @@ impl Details {
     }
 }
 
-/// The record of a stack, if the user may view it. Earlier masters have no records.
+/// The record of a stack, if the user may view it.
 pub async fn record(request: &PageRequest, stack: &str) -> Option<StackRecord> {
     let path = format!("/stacks?name={}", escape(stack));
     let list = request.master().get::<StackList>(&path).await.ok()?;

@@ -88,10 +88,7 @@ impl Members {
         {
             frame.add_missing("The jobs can't be shown", why);
         }
-        // A scheduler of an earlier version ignores the filter, and counts no stacks.
-        let apps = Some(apps?).filter(|apps| !apps.stacks.is_empty()).unwrap_or_default();
-        let jobs = jobs.ok().filter(|jobs| !jobs.stacks.is_empty()).unwrap_or_default();
-        Ok((frame, Members { apps, jobs }))
+        Ok((frame, Members { apps: apps?, jobs: jobs.unwrap_or_default() }))
     }
 
     fn summaries(&self, failing: &BTreeSet<String>) -> BTreeMap<String, Summary> {

@@ -39,7 +39,6 @@ async fn fetch(request: &PageRequest) -> Result<Vec<Team>, RequestError> {
         }
     }
     let networks: Networks = master.get("/networks").await?;
-    // Older masters don't report the teams' storage.
     let storage: TeamStorage = master.get(TEAMS_PATH).await.if_available()?.unwrap_or_default();
     Ok(list_teams(&grants, &roles, &networks, &storage))
 }

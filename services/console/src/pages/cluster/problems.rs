@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use client::delegated::{RequestError, Server};
 use client::status::STATUS_PATH;
-use http::StatusCode;
 use model::problems::{PROBLEMS_PATH, Problem, ProblemKind, ProblemList, Severity, Subject};
 
 use super::Row;
@@ -30,16 +29,14 @@ pub(super) async fn load(request: &PageRequest, timeout: Duration) -> Vec<Proble
 /// A server's list of problems; empty without a server. A failed request becomes a warning that names it as `name`.
 async fn fetch(name: &str, server: Option<Server>, path: &str, timeout: Duration) -> Vec<Problem> {
     let Some(server) = server else { return Vec::new() };
-    let (why, remedy) = match Box::pin(server.get_within::<ProblemList>(path, timeout)).await {
+    let why = match Box::pin(server.get_within::<ProblemList>(path, timeout)).await {
         Ok(list) => return list.problems,
         // The page has a note about signing in.
         Err(RequestError::Unauthorized) if path == PROBLEMS_PATH => return Vec::new(),
-        Err(RequestError::Refused(StatusCode::NOT_FOUND, _)) => {
-            ("It runs an earlier version".to_owned(), "upgrade it")
-        }
-        Err(why) => (why.text(), "check that it is running"),
+        Err(why) => why.text(),
     };
     let cause = format!("{name} doesn't list its problems. {why}");
+    let remedy = "check that it is running";
     vec![Problem::warning(ProblemKind::ListIncomplete, Subject::cluster(), cause, remedy)]
 }
 
