@@ -14,7 +14,7 @@ use model::overview::OfferExplanation;
 use model::text::nearest;
 use serde_json::json;
 
-use super::role::{fetch, fetch_all};
+use super::role::fetch_all;
 
 model::flags! {
     pub struct ExplainFlags {
@@ -51,7 +51,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
             page.frameworks.iter().map(|framework| (framework.id.as_str(), framework.name.as_str())).collect()
         };
         let path = format!("/overview/offers?{}", query(name, &roles, &frameworks)?);
-        Ok(serde_json::from_value(fetch(&master, &path).await?)?)
+        Ok(master.get(&path).await?)
     })?;
     explanation.agents.sort_by(|a, b| (&a.hostname, &a.agent_id).cmp(&(&b.hostname, &b.agent_id)));
     finish(if as_json { print::json(&json!(explanation)) } else { show(&explanation) })

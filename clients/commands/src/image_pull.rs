@@ -74,13 +74,13 @@ pub async fn follow(
 /// Sends the request to the leader. The outer error may be temporary, the inner one is a refusal.
 async fn send(masters: &Masters, request: &PullRequest) -> anyhow::Result<anyhow::Result<PullResponse>> {
     let reply = masters.leader().await?.request(&json_request(ROUTE, &json!(request))).await?;
+    if let Err(error) = client::Error::check_route(&reply, "pulls on agents") {
+        return Ok(Err(error.into()));
+    }
+
     let message = || visible(&reply.message());
     Ok(match reply.status {
         StatusCode::OK => parse(&reply.body).context("unexpected response of the master"),
-        StatusCode::NOT_FOUND => Err(anyhow!(
-            "the master at {} is older than this command and can't pull on agents; upgrade it",
-            reply.from
-        )),
         StatusCode::UNAUTHORIZED => Err(anyhow!(client::needs_credentials("the master"))),
         StatusCode::FORBIDDEN => Err(Forbidden(message()).into()),
         StatusCode::BAD_REQUEST | StatusCode::CONFLICT => Err(anyhow!(message())),

@@ -1,18 +1,15 @@
 //! `tepui role list`: the roles that the master knows, with their shares and resources.
 
-use anyhow::{Context as _, bail};
 use clap::{ArgMatches, Command};
 use client::{Master, escape};
 use command_line::connection::{self, with_master};
 use command_line::flags::{FlagSet, Flags};
 use command_line::group::{self, Member};
 use command_line::invocation::{CommandResult, Invocation, finish};
-use command_line::print::{self, TextTable, visible};
-use http::StatusCode;
+use command_line::print::{self, TextTable};
 use model::Role;
 use model::overview::{NamedAmounts, RoleList, RoleRow, amounts_text};
-use sdk::http::HttpRequest;
-use serde_json::{Value, json};
+use serde_json::json;
 
 const FLAGS: FlagSet = FlagSet::of::<connection::MasterClientFlags>();
 const COMMANDS: &[Member] = &[Member { name: "list", flags: FLAGS, describe: describe_list, run: list }];
@@ -52,27 +49,12 @@ pub(super) fn cell(amounts: &NamedAmounts) -> String {
     if amounts.is_empty() { "-".to_owned() } else { amounts_text(amounts) }
 }
 
-/// Fetches a page about roles from the master.
-pub(super) async fn fetch(master: &Master, path: &str) -> anyhow::Result<Value> {
-    let answer = master.request(&HttpRequest::get(path)).await?;
-    let from = &answer.from;
-    if !answer.status.is_success() && answer.status != StatusCode::NOT_FOUND {
-        bail!("{path} at {from}: {} {}", answer.status, visible(&answer.message()));
-    }
-    // Older masters respond with the page of the whole cluster, or not at all.
-    let page = serde_json::from_slice::<Value>(&answer.body).ok();
-    // A page about roles has `capacity`, and an explanation of offers has `subject`.
-    page.filter(|page| page.get("capacity").or(page.get("subject")).is_some()).with_context(|| {
-        format!("the master at {from} doesn't know {path}; if it is older than this command, upgrade it")
-    })
-}
-
 /// Fetches all roles, page by page.
 pub(super) async fn fetch_all(master: &Master) -> anyhow::Result<RoleList> {
     let mut roles = Vec::new();
     loop {
         let path = format!("/overview/roles?limit=1000&offset={}", roles.len());
-        let mut page: RoleList = serde_json::from_value(fetch(master, &path).await?)?;
+        let mut page: RoleList = master.get(&path).await?;
         let is_last = page.roles.is_empty() || roles.len() + page.roles.len() >= page.total;
         roles.append(&mut page.roles);
         if is_last {
@@ -84,7 +66,7 @@ pub(super) async fn fetch_all(master: &Master) -> anyhow::Result<RoleList> {
 /// Fetches one role, which need not exist yet, and the resources of the cluster.
 pub(super) async fn fetch_one(master: &Master, role: &Role) -> anyhow::Result<(RoleRow, NamedAmounts)> {
     let path = format!("/overview/roles?role={}", escape(role.as_str()));
-    let mut page: RoleList = serde_json::from_value(fetch(master, &path).await?)?;
+    let mut page: RoleList = master.get(&path).await?;
     let default_row = || RoleRow { name: role.to_string(), weight: 1.0, ..RoleRow::default() };
     Ok((page.roles.pop().unwrap_or_else(default_row), page.capacity))
 }

@@ -3,7 +3,6 @@
 use anyhow::{Context as _, bail};
 use authority::{ClusterView, HostInfo, ServerInfo};
 use clap::{Arg, ArgAction, ArgMatches, Command};
-use client::Optional as _;
 use command_line::cluster_api::{ClusterApi, ClusterApiFlags};
 use command_line::flags::{FlagSet, Flags};
 use command_line::group::{self, Member};
@@ -88,11 +87,10 @@ fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         };
 
         if !matches.get_flag("force") {
-            // An older server keeps no images.
-            let missing = api.get::<Vec<String>>(MISSING_PATH).await.if_supported();
+            let missing = api.get::<Vec<String>>(MISSING_PATH).await;
             let missing =
                 missing.context("failed to look for the last copies of images (--force skips that)")?;
-            if let Some(image) = missing.unwrap_or_default().first() {
+            if let Some(image) = missing.first() {
                 bail!(
                     "{address} may have the last copy of {image}; start it until `tepui status` lists no missing images, \
                      push them again, or give --force"

@@ -119,8 +119,6 @@ fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let api = TokenApi::connect(flags)?;
 
     run_async(Box::pin(async {
-        // Called only for its error: an older master fails here with a clear message.
-        api.issued().await?;
         let old_tokens = api.list().await?;
         check_name(&api, name, &old_tokens, force).await?;
 

@@ -87,9 +87,6 @@ impl Registry {
         let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
         let error = &body["errors"][0];
         let message = match error["message"].as_str().or(body["message"].as_str()) {
-            _ if status == StatusCode::NOT_FOUND && error.is_null() => {
-                "this server is too old to keep images; upgrade the servers".to_owned()
-            }
             Some(message) => visible(message),
             None => format!("{} responded with {status}", response.from),
         };

@@ -27,8 +27,8 @@ pub struct AgentClient {
     http: HttpClient,
     leader: watch::Receiver<Option<Leader>>,
     id: String,
-    /// The agent's own address. It gets requests, without credentials, if no master forwards them: none leads, or the
-    /// master or the agent is too old. A service never uses it for a user, who may not reach it themselves.
+    /// The agent's own address. It gets requests, without credentials, if no master forwards them: none leads, or it
+    /// is one of Mesos. A service never uses it for a user, who may not reach it themselves.
     address: HostPort,
 }
 
@@ -175,7 +175,7 @@ fn refusal(reply: &HttpResponse) -> String {
     format!("{}: {} {}", reply.from, reply.status, reply.message())
 }
 
-/// Whether the master answered instead of forwarding the request. Older masters have no such route.
+/// Whether the master answered instead of forwarding the request. Mesos has no such route.
 fn is_from_master(reply: &HttpResponse) -> bool {
     !reply.status.is_success() && !reply.headers.contains_key(FROM_AGENT)
 }
@@ -211,9 +211,9 @@ mod tests {
     async fn agent_streams_are_proxied_by_the_master_if_supported() {
         let passed =
             "HTTP/1.1 200 OK\r\nTepui-Agent: S 1\r\nContent-Length: 2\r\nConnection: close\r\n\r\nhi";
-        let older = "HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
+        let mesos = "HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
         let direct = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\nConnection: close\r\n\r\nhi";
-        for (master, expected) in [(passed, [2, 0]), (older, [1, 1])] {
+        for (master, expected) in [(passed, [2, 0]), (mesos, [1, 1])] {
             let ((master, mut master_requests), (agent, mut agent_requests)) =
                 (server(master).await, server(direct).await);
             let client = AgentClient::of_master(HttpClient::new(), master, "S 1", agent);

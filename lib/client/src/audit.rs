@@ -51,15 +51,15 @@ impl AuditServers {
         Ok(results)
     }
 
-    /// Searches the servers' logs through the cluster service. If that can't filter them, asks the master and each scheduler.
+    /// Searches the servers' logs through the cluster service. If that fails, asks the master and each scheduler.
     async fn search_servers(&self, filter: &AuditFilter) -> Result<AuditResults, RequestError> {
         let path = format!("/audit?{}", filter.to_query());
         let mut results = AuditResults::default();
         if let Some(cluster) = &self.cluster {
             match cluster.get_within::<AuditResults>(&format!("/cluster{path}"), TIMEOUT).await {
-                Ok(response) if response.is_filtered => return Ok(response),
+                Ok(response) => return Ok(response),
                 Err(why) if is_refusal(&why) => return Err(why),
-                response => results.add(&source_at(cluster, "cluster"), response.map_err(failure), filter),
+                Err(why) => results.add(&source_at(cluster, "cluster"), Err(failure(why)), filter),
             }
         }
         match self.master.get_within(&path, TIMEOUT).await {

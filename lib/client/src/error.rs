@@ -45,8 +45,9 @@ pub enum Error {
     NoLeadingScheduler { server: &'static str, ensemble: String },
     #[error("the scheduler doesn't report its master's address; give --master")]
     UnknownMaster(#[source] Cause),
-    #[error("the master at {address} is older than this command and has no {feature}; upgrade it")]
-    OldMaster { address: HostPort, feature: String },
+    /// The server is one of Mesos, or lacks a route that was added later.
+    #[error("the server at {address} has no {feature}; it isn't tepui, or needs an upgrade")]
+    NoRoute { address: HostPort, feature: String },
     #[error("this Chronos has no dry runs")]
     NoDryRuns(#[source] Box<Error>),
     #[error("there is no app {0}; `tepui app list` shows all")]
@@ -89,6 +90,14 @@ impl Error {
         Error::Refused { status: response.status, code: error_code(response), message }
     }
 
+    /// Fails on a 404 without a message, which is the response to an unknown route.
+    pub fn check_route(response: &HttpResponse, feature: &str) -> Result<()> {
+        if response.status == StatusCode::NOT_FOUND && response.message().is_empty() {
+            return Err(Error::NoRoute { address: response.from.clone(), feature: feature.to_owned() });
+        }
+        Ok(())
+    }
+
     pub fn unexpected(what: impl fmt::Display, source: impl Into<Cause>) -> Error {
         Error::Unexpected { what: what.to_string(), source: source.into() }
     }
@@ -101,7 +110,7 @@ impl Error {
     pub fn is_unsupported(&self) -> bool {
         match self {
             Error::Refused { status, .. } => reads::is_unsupported(*status),
-            Error::OldMaster { .. } | Error::NoDryRuns(_) => true,
+            Error::NoRoute { .. } | Error::NoDryRuns(_) => true,
             _ => false,
         }
     }

@@ -26,8 +26,7 @@ api::responses! {
     struct Details {
         apps: Vec<AppRow>,
         explanation: Option<Explanation>,
-        /// Absent in responses of older versions.
-        waits_for_quota_or_volumes: Option<bool>,
+        waits_for_quota_or_volumes: bool,
         volumes: Vec<VolumeRow>,
         ended: Vec<EndedInstance>,
         expected_ports: Option<ExpectedPorts>,

@@ -78,6 +78,7 @@ impl Master {
 
     pub async fn get<T: Response>(&self, path: &str) -> Result<T> {
         let reply = self.request(&HttpRequest::get(path)).await?;
+        Error::check_route(&reply, path)?;
         if !reply.status.is_success() {
             let message = format!("{path} at {}: {} {}", reply.from, reply.status, reply.message());
             return Err(Error::refused(&reply, message));
@@ -85,19 +86,17 @@ impl Master {
         parse(&reply.body).map_err(|why| Error::unexpected(format_args!("{path} at {}", reply.from), why))
     }
 
-    /// Sends a request for a feature that older masters lack. A refusal becomes an error with the master's message.
+    /// Sends a request for a feature that Mesos lacks. A refusal becomes an error with the master's message.
     pub async fn send(&self, request: &HttpRequest, feature: &str) -> Result<HttpResponse> {
         let reply = self.request(request).await?;
         if reply.status.is_success() {
             return Ok(reply);
         }
+        Error::check_route(&reply, feature)?;
+
         let from = &reply.from;
         let message = visible(&reply.message());
         match reply.status {
-            // A 404 without a message means that the master doesn't have the route at all.
-            StatusCode::NOT_FOUND if message.is_empty() => {
-                Err(Error::OldMaster { address: from.clone(), feature: feature.to_owned() })
-            }
             StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND | StatusCode::CONFLICT => {
                 Err(Error::refused(&reply, message))
             }
@@ -127,7 +126,7 @@ impl Master {
         Ok(Some(list.stacks))
     }
 
-    /// The content of a stack's release. `None` if it is gone, or the master keeps no releases.
+    /// The content of a stack's release. `None` if it is gone.
     pub async fn release(&self, stack: &str, number: u64) -> Result<Option<Value>> {
         self.get_releases(&format!("name={}&number={number}", escape(stack))).await
     }
@@ -225,7 +224,7 @@ impl Master {
         }
     }
 
-    /// The ports on which a running task listens. `None` if master or agent is too old, or can't tell.
+    /// The ports on which a running task listens. `None` if its agent can't tell, or is one of Mesos.
     pub async fn listeners(&self, agent_id: &str, task_id: &str) -> Result<Option<Listeners>> {
         let path = listeners::path(agent_id, task_id);
         let reply = send_with_retry(&self.http, &self.address, &HttpRequest::get(path.as_str())).await?;

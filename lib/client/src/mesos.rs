@@ -42,8 +42,6 @@ api::responses! {
         used_resources: ResourceSummary,
         /// The part of that which the master keeps for replicas, and no task uses now.
         used_by_holds: ResourceSummary,
-        /// The same from a master of 4c2d514bd, where it is in addition to `used_resources`.
-        held_resources: ResourceSummary,
         /// Its parts, for the apps that the user may view.
         holds: Vec<ReplicaHold>,
         unreserved_resources: ResourceSummary,
@@ -125,8 +123,8 @@ api::responses! {
     struct RoleQuota { name: String, quota: Quota }
     struct Quota { limit: ResourceSummary, consumed: ResourceSummary }
 
-    /// `/roles?shares=PATH`: one snapshot of the master. An older one gives only the roles.
-    struct Capacity { roles: Vec<RoleQuota>, slaves: Vec<Agent>, shares: Option<Vec<WorkloadShare>> }
+    /// `/roles?shares=PATH`: one snapshot of the master.
+    struct Capacity { roles: Vec<RoleQuota>, slaves: Vec<Agent>, shares: Vec<WorkloadShare> }
     /// What a workload's tasks and holds take on an agent.
     struct WorkloadShare { path: String, agent_id: String, resources: ResourceSummary }
 
@@ -236,7 +234,7 @@ impl Agent {
 impl TaskList {
     /// Lists all tasks, oldest first.
     pub const PATH: &str = "/tasks?limit=-1&order=asc";
-    /// Leaves out the finished tasks. An older master lists them nevertheless.
+    /// Leaves out the finished tasks. Mesos lists them nevertheless.
     pub const LIVE_PATH: &str = "/tasks?limit=-1&order=asc&state=live";
 }
 

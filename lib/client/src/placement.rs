@@ -48,21 +48,10 @@ impl Agent {
         self.attributes.get(field).map(Value::to_string)
     }
 
-    /// The amount that tasks use, or that is held for replicas.
-    pub fn taken(&self, resource: &str) -> f64 {
-        self.used_resources.amount(resource) + self.held_resources.amount(resource)
-    }
-
-    /// Whether a task uses the port, or it is held for a replica.
-    pub fn is_port_taken(&self, port: u16) -> bool {
-        self.used_resources.has_port(port) || self.held_resources.has_port(port)
-    }
-
     /// The ports that new tasks can get.
     pub fn free_ports(&self) -> Ranges {
         let mut ports = self.resources.port_ranges();
         ports.subtract(&self.used_resources.port_ranges());
-        ports.subtract(&self.held_resources.port_ranges());
         ports
     }
 
@@ -77,10 +66,9 @@ pub fn describe_holds<'a>(agents: impl IntoIterator<Item = &'a Agent>) -> String
     let mut amounts = NamedAmounts::new();
     let mut apps = BTreeSet::new();
     for agent in agents {
-        for held in [&agent.used_by_holds, &agent.held_resources] {
-            for name in held.0.keys().filter(|name| held.amount(name) > 0.0) {
-                *amounts.entry(name.clone()).or_default() += held.amount(name);
-            }
+        let held = &agent.used_by_holds;
+        for name in held.0.keys().filter(|name| held.amount(name) > 0.0) {
+            *amounts.entry(name.clone()).or_default() += held.amount(name);
         }
         apps.extend(agent.holds.iter().map(|hold| hold.app.escape_debug().to_string()));
     }
@@ -116,18 +104,14 @@ mod tests {
     #[test]
     fn holds_are_room_only_for_their_apps() {
         let mut agent: Agent = view(&json!({
-            "resources": {"mem": 100, "ports": "[80-81]"}, "used_resources": {"mem": 10},
-            "held_resources": {"mem": 60, "gpus": 0, "ports": "[80-80]"},
+            "resources": {"mem": 100, "ports": "[80-81]"}, "used_resources": {"mem": 70, "ports": "[80-80]"},
+            "used_by_holds": {"mem": 60, "gpus": 0, "ports": "[80-80]"},
             "holds": [{"app": "/shop/db", "resources": {"mem": 60}}],
         }));
         assert_eq!(["/shop/db", "/shop"].map(|app| agent.held_for(app, "mem")), [60.0, 0.0]);
         assert_eq!(agent.free_ports(), Ranges::one(81, 81));
 
         assert_eq!(describe_holds([&agent, &agent]), "; 120 MiB mem are held for /shop/db");
-        let newer: Agent = crate::view(&json!({
-            "resources": {"mem": 100}, "used_resources": {"mem": 70}, "used_by_holds": {"mem": 60},
-        }));
-        assert_eq!(describe_holds([&newer]), "; 60 MiB mem are held for other apps");
         agent.holds.clear();
         assert_eq!(describe_holds([&agent]), "; 60 MiB mem are held for other apps");
         assert_eq!(describe_holds([&Agent::default()]), "");

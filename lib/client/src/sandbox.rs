@@ -100,16 +100,12 @@ impl Sandbox {
         let request = HttpRequest::get(format!("/files/search?path={path}&{}", search.query()));
         let reply =
             self.agent.send(&HttpRequest { limit: 32 << 20, timeout: RESPONSE_TIMEOUT, ..request }).await?;
+        Error::check_route(&reply, "log search")?;
+
         let message = match reply.status {
             StatusCode::OK => {
                 return serde_json::from_slice(&reply.body).map_err(|why| Error::unexpected(file, why));
             }
-            // An unknown route has no message.
-            StatusCode::NOT_FOUND if reply.body.is_empty() => format!(
-                "agent {} is older than this command and can't search logs; upgrade it, or leave out --grep and \
-                 pipe the output to grep",
-                self.agent
-            ),
             StatusCode::NOT_FOUND => return Ok(Matches::default()),
             status => format!("{file} at agent {}: {status} {}", self.agent, reply.message()),
         };

@@ -227,8 +227,8 @@ impl SchedulerClient {
         }
     }
 
-    /// The problem that stops the scheduler from working, as it reports it. None if there is no problem, or if its
-    /// version doesn't report problems.
+    /// The problem that stops the scheduler from working, as it reports it. None if there is no problem, and from the
+    /// original Marathon and Chronos.
     pub async fn problem(&self) -> Option<String> {
         let response = decoration(self.send(Method::GET, "/v2/info?embed=problem", None).await)?;
         let Info { problem, .. } = parse(&response.body).ok()?;

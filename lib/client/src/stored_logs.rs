@@ -1,7 +1,7 @@
 //! Finds all instances of an app, a job or a stack that have logs, for the commands and the console.
 //!
 //! Agents store the logs, so each one is asked: the master forgets finished tasks. Its list only stands in for agents of
-//! older versions, and reveals logs that are gone.
+//! Mesos, and reveals logs that are gone.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,8 +42,8 @@ pub enum Gap {
         host: String,
         why: String,
     },
-    /// The agent can't list its logs.
-    OldAgent {
+    /// The agent can't list its logs, as under Mesos.
+    Unlisted {
         host: String,
     },
     /// The agent has this many more tasks than it lists.
@@ -68,9 +68,9 @@ impl fmt::Display for Gap {
                     visible(why)
                 )
             }
-            Gap::OldAgent { host } => write!(
+            Gap::Unlisted { host } => write!(
                 f,
-                "the agent {} is of an older version, so instances that the master has forgotten are missing; upgrade it",
+                "the agent {} doesn't list its logs, so instances that the master has forgotten are missing",
                 visible(host)
             ),
             Gap::TooMany { host, omitted } => write!(
@@ -167,15 +167,6 @@ fn as_stored(task: &Task) -> Option<StoredTask> {
     })
 }
 
-/// Whether an error means that the agent lacks the route, or is too old for the master to forward requests to it.
-fn is_too_old(error: &RequestError) -> bool {
-    match error {
-        RequestError::Refused(StatusCode::NOT_FOUND, why) => why.is_empty(),
-        RequestError::Refused(status, _) => *status == StatusCode::NOT_IMPLEMENTED,
-        _ => false,
-    }
-}
-
 /// Merges the agents' responses, and compares them with the tasks that the master knows.
 fn combine(
     mut listings: Vec<Listing>,
@@ -208,8 +199,8 @@ fn combine(
                 }
                 list.tasks
             }
-            Some(Err(error)) if is_too_old(&error) => {
-                logs.gaps.push(Gap::OldAgent { host });
+            Some(Err(RequestError::Refused(StatusCode::NOT_FOUND, why))) if why.is_empty() => {
+                logs.gaps.push(Gap::Unlisted { host });
                 known_here
             }
             failure => {
@@ -279,7 +270,7 @@ mod tests {
         let ended = ["TASK_RUNNING", "TASK_FAILED"];
         let known = [
             known(1, "left", &ended),
-            known(2, "old", &ended),
+            known(2, "mesos", &ended),
             known(3, "lost", &["TASK_RUNNING"]),
             known(4, "new", &ended),
             known(5, "new", &["TASK_STARTING", "TASK_FAILED"]),
@@ -292,16 +283,16 @@ mod tests {
         };
         let tasks = vec![stored(1, Some(1), false), stored(6, None, false), stored(7, Some(1), true)];
         let listings = vec![
-            listing("old", Some(Err(RequestError::Refused(StatusCode::NOT_FOUND, String::new())))),
+            listing("mesos", Some(Err(RequestError::Refused(StatusCode::NOT_FOUND, String::new())))),
             listing("new", Some(Ok(StoredTasks { tasks, ..StoredTasks::default() }))),
             listing("lost", None),
         ];
         let logs = combine(listings, &known, &query(None), &|_| true);
         let found: Vec<_> =
             logs.tasks.iter().map(|found| (found.task.id.clone(), found.agent.id.as_str())).collect();
-        assert_eq!(found, [(id(6), "new"), (id(2), "old"), (id(1), "new")]);
+        assert_eq!(found, [(id(6), "new"), (id(2), "mesos"), (id(1), "new")]);
         assert!(
-            matches!(&logs.gaps[..], [Gap::SilentAgent { .. }, Gap::OldAgent { .. }, Gap::Removed(2)]),
+            matches!(&logs.gaps[..], [Gap::SilentAgent { .. }, Gap::Unlisted { .. }, Gap::Removed(2)]),
             "{:?}",
             logs.gaps
         );

@@ -35,7 +35,7 @@ pub struct Token {
     /// The id of the login or token that its maker has used.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub via: Option<String>,
-    /// Whether its maker could still create it. Unknown for join tokens, and with an older master.
+    /// Whether its maker could still create it. Unknown for join tokens.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub is_backed: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]

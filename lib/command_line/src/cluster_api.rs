@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::Context as _;
-use authority::install::{self, Pin, SCRIPT_PATH};
+use authority::install::{self, Pin};
 use authority::messages::CA_PATH;
 use authority::rotation::RotatedKey;
 use authority::{ClusterView, HostKind, Layout, Membership};
@@ -123,11 +123,8 @@ impl ClusterApi {
         &self.fingerprint
     }
 
-    /// The shell command that installs the binary of one of these servers. None if this server is too old to hand it
-    /// out, or doesn't answer.
+    /// The shell command that installs the binary of one of these servers. None if this server doesn't answer.
     pub async fn install_command(&self, servers: &[HostPort]) -> Option<String> {
-        // This request only checks that the server has the script.
-        decoration(self.send(HttpRequest::get(SCRIPT_PATH)).await)?;
         // During a rotation the cluster has two CAs, so the fingerprint selects one.
         let path = match self.view.keys.rotation(RotatedKey::Ca) {
             Some(_) => format!("{CA_PATH}?fingerprint={}", self.fingerprint),

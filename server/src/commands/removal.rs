@@ -60,8 +60,9 @@ pub async fn keep_fence(handle: Handle, has_agent: bool) -> Infallible {
         tokio::time::sleep(POLL_INTERVAL).await;
         let leader = handle.detector().leader().borrow().clone();
         if let Some(leader) = leader.map(|leader| leader.address)
-            // A master of an earlier version has no such list.
-            && let Ok(fence) = exchange::<HostFence>(handle.client(), &leader, &HttpRequest::get("/volumes?fence=true")).await
+            && let Ok(fence) =
+                exchange::<HostFence>(handle.client(), &leader, &HttpRequest::get("/volumes?fence=true"))
+                    .await
         {
             // This server is on the list itself: tell the master that it is alive.
             if !has_agent && fence.hosts.iter().any(|host| *host == handle.address()) {

@@ -148,9 +148,6 @@ fn check(answer: &HttpResponse) -> anyhow::Result<()> {
     let (from, message) = (&answer.from, visible(&answer.message()));
     match answer.status {
         status if status.is_success() => Ok(()),
-        StatusCode::NOT_IMPLEMENTED => {
-            bail!("the master at {from} is older than this command and can't drain agents; upgrade it")
-        }
         StatusCode::UNAUTHORIZED => bail!("{}", needs_credentials("the master")),
         status => bail!("the master at {from} refuses: {status} {message}"),
     }

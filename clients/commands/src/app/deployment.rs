@@ -372,11 +372,9 @@ async fn print_wait_reasons(
             Default::default()
         };
 
-        let offer_summary = queued.and_then(offers::summary);
-        let is_hidden_from_offers = details.waits_for_quota_or_volumes.unwrap_or(offer_summary.is_none());
         let why = match details.explanation {
-            Some(explanation) if is_hidden_from_offers => Some(explanation.headline),
-            _ => offer_summary,
+            Some(explanation) if details.waits_for_quota_or_volumes => Some(explanation.headline),
+            _ => queued.and_then(offers::summary),
         };
 
         if let Some(why) = why {

@@ -17,8 +17,7 @@ const MAX_PORTS: usize = 100;
 pub async fn find_closed(marathon: &Marathon, expected: &ExpectedPorts) -> Vec<NetworkTest> {
     let tested = tokio::time::timeout(TIMEOUT, test(marathon, expected)).await;
     let mut tests = tested.ok().and_then(decoration).unwrap_or_default().tests;
-    // Older agents ignore `ports`, and make all their tests.
-    tests.retain(|test| test.kind == "port" && test.state == "failed");
+    tests.retain(|test| test.state == "failed");
     tests
 }
 

@@ -10,7 +10,7 @@ use model::traffic::{AppTraffic, Failure, TRAFFIC_PATH, format_latency};
 /// Timeout for finding and asking the leading master.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The app's requests; none if the master doesn't answer. An older master knows of no requests.
+/// The app's requests; none if the master doesn't answer. Mesos knows of no requests.
 pub(super) async fn fetch(marathon: &Marathon, id: &PathId) -> Option<AppTraffic> {
     let request = async {
         let master = marathon.registration(None).await?.master;

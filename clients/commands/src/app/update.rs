@@ -292,7 +292,7 @@ async fn rollback_request(
     }
 
     let mut app = match &versions.rollback_version {
-        // Other Marathons, and those of older versions, leave the choice to the client.
+        // The original Marathon leaves the choice to the client.
         None => definition_before(marathon, id, &current.version, &versions).await?,
         Some(_) if version.is_empty() => bail!("{id} has no earlier definition to roll back to"),
         Some(_) => definition_of(marathon, id, version).await?,

@@ -78,8 +78,7 @@ pub(super) struct Chunks {
 }
 
 impl Chunks {
-    /// `headers` are those of the response that has begun the upload. Only that server knows the upload, so a compressed
-    /// chunk that reaches an older one is refused, and the push starts again.
+    /// `headers` are those of the response that has begun the upload.
     pub fn new(blob: &Blob, headers: &HeaderMap) -> io::Result<Chunks> {
         let accepted = headers.get(ACCEPT_ENCODING).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let is_accepted = accepted.split(',').any(|encoding| encoding.trim() == CHUNK_ENCODING);

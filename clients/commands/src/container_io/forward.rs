@@ -47,11 +47,10 @@ impl ContainerClient {
             return Ok(response);
         }
         let response = response.into_whole(MAX_MESSAGE).await?;
+        client::Error::check_route(&response, "port forwarding")?;
+
         let agent = &self.agent;
         match response.status {
-            StatusCode::NOT_FOUND if response.body.is_empty() => {
-                bail!("agent {agent} is older than this command, and can't forward ports; upgrade the agent")
-            }
             StatusCode::CONFLICT => bail!(visible(&response.message())),
             status => bail!("agent {agent}: {} ({})", visible(&response.message()), status.as_u16()),
         }

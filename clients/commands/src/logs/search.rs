@@ -42,7 +42,6 @@ impl OutputSearch<'_> {
     /// the task among several.
     pub async fn run(&self, sandbox: &Sandbox, label: &str) -> anyhow::Result<Vec<Group>> {
         let mut groups = Vec::new();
-        let mut lacks_context = false;
         for (file, range) in self.ranges.iter().enumerate() {
             if range.is_empty() {
                 continue;
@@ -69,17 +68,10 @@ impl OutputSearch<'_> {
                 note_removed(label, FILES[file], matches.removed);
             }
 
-            lacks_context |= !self.context.is_empty() && !matches.has_context && !matches.lines.is_empty();
             let chunks = matches.lines.chunk_by(|_, line| line.is_adjacent);
             groups.extend(chunks.map(|lines| Group { file, lines: lines.to_vec() }));
         }
 
-        if lacks_context {
-            print::note(format_args!(
-                "{label}agent {} is older than this command, and finds matches without their context; upgrade it",
-                sandbox.agent
-            ));
-        }
         Ok(newest(groups, self.tail))
     }
 }

@@ -11,7 +11,6 @@ use command_line::connection::{self, with_master};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, failed};
 use command_line::print::{self, TextTable, visible};
-use http::StatusCode;
 use hyper::body::Bytes;
 use model::overview::{ContainerInterface, ContainerNetwork, NetworkTest};
 use sdk::http::HttpRequest;
@@ -61,9 +60,7 @@ async fn fetch(master: &Master, target: &str, server: Option<&str>) -> anyhow::R
     };
 
     let reply = agent.send(&request).await?;
-    if reply.status == StatusCode::NOT_FOUND && reply.body.is_empty() {
-        bail!("agent {agent} is older than this command, and can't test networks; upgrade the agent");
-    }
+    client::Error::check_route(&reply, "network tests")?;
     if !reply.status.is_success() {
         bail!(
             "agent {agent} can't test the network of task {}: {} {}",

@@ -75,7 +75,7 @@ pub fn explain_absence(agents: &[Agent], requested: &Resources) -> Option<String
 }
 
 fn has_room(agent: &Agent, requested: &Resources) -> bool {
-    let free = |name: &str| agent.resources.amount(name) - agent.taken(name);
+    let free = |name: &str| agent.resources.amount(name) - agent.used_resources.amount(name);
     requested.iter().all(|want| free(&want.name) >= requested.scalar(&want.name).as_f64())
 }
 

@@ -105,7 +105,10 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
             }
 
             let changes = async {
-                keep_hosts(&lease, name, hosts).await?;
+                // Record where the services have written to host paths, before their definitions go.
+                if !hosts.is_empty() {
+                    lease.update(StackChange::KeepHosts(hosts)).await?;
+                }
                 if source.project().is_none() && request.volumes && request.services.is_empty() {
                     lease.update(StackChange::KeepImages(BTreeMap::new())).await?;
                 } else if let Err(error) = Box::pin(kept_images::remember(&clients, &lease, name)).await {
@@ -116,11 +119,7 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
                 }
                 teardown::run(&clients, name, &removal).await?;
                 Box::pin(kept_images::remove(&clients, &lease, name, &images)).await?;
-                // An older master has no releases, and would refuse the request.
-                let has_remains = !current.record.releases.is_empty()
-                    || !current.record.claims.is_empty()
-                    || current.record.settings.inputs.is_some();
-                if is_deleted && request.volumes && has_remains {
+                if is_deleted && request.volumes {
                     lease.update(StackChange::DropReleases).await?;
                 }
                 let is_in_place = in_place::stored(&current.record.settings).is_some();
@@ -147,23 +146,6 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
         };
         interaction::guard(&lease, Box::pin(work)).await.map_err(failed)
     })
-}
-
-/// Records where the services have written to host paths, before their definitions go.
-async fn keep_hosts(lease: &Lease<'_>, name: &str, hosts: BTreeMap<String, String>) -> anyhow::Result<()> {
-    let listed = Vec::from_iter(hosts.iter().map(|(path, host)| format!("{path} on {host}"))).join(", ");
-    if hosts.is_empty() {
-        return Ok(());
-    }
-    match lease.update(StackChange::KeepHosts(hosts)).await {
-        Err(client::Error::Refused { status: http::StatusCode::BAD_REQUEST, .. }) => {
-            warn(format_args!(
-                "the master is too old to remember the hosts of {name} ({listed}); pin these services in the file"
-            ));
-            Ok(())
-        }
-        result => Ok(result?),
-    }
 }
 
 /// Ends `--in_place` for a stack that is deleted with all its data. The project's files stay.

@@ -14,7 +14,7 @@ mod update;
 use anyhow::Context as _;
 use clap::{Arg, ArgMatches, Command};
 use client::teams::{TEAMS_PATH, Team, TeamStorage, list_teams};
-use client::{Master, json_request};
+use client::{Master, Optional as _, json_request};
 use command_line::group::{self, Member, members};
 use command_line::invocation::{CommandError, CommandResult, Invocation, usage};
 use command_line::print::visible;
@@ -74,10 +74,9 @@ pub async fn fetch_teams(master: &Master) -> anyhow::Result<Vec<Team>> {
     Ok(list_teams(&grants, &roles, &networks, &fetch_storage(master).await?))
 }
 
-/// The bytes that each team stores. Empty if the master is too old to know.
+/// The bytes that each team stores.
 async fn fetch_storage(master: &Master) -> anyhow::Result<TeamStorage> {
-    let answer = master.request(&sdk::http::HttpRequest::get(TEAMS_PATH)).await?;
-    Ok(serde_json::from_slice(&answer.body).unwrap_or_default())
+    Ok(master.get(TEAMS_PATH).await.if_available()?.unwrap_or_default())
 }
 
 async fn fetch_uncounted(master: &Master) -> anyhow::Result<Option<String>> {

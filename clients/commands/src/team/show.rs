@@ -27,7 +27,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 
     let (team, uncounted, images, backups) = with_master(flags, async |master| {
         let team = fetch_team(&master, name).await?;
-        // Older servers and separate components keep no images.
+        // Separate daemons keep no images.
         let images = match super::image_quota::find_registry(flags, &master).await? {
             Some(registry) => decoration(registry.quota(&team.path.to_string()).await).flatten(),
             None => None,

@@ -184,9 +184,6 @@ impl TokenApi {
                 return serde_json::from_slice(&response.body)
                     .map_err(|why| Error::unexpected(&request.path, why));
             }
-            StatusCode::METHOD_NOT_ALLOWED => {
-                "the leading master doesn't track tokens; upgrade all servers".to_owned()
-            }
             StatusCode::UNAUTHORIZED if self.cluster.is_none() => {
                 format!("{message}; give --credential or --token_file")
             }
@@ -246,7 +243,7 @@ impl TokenApi {
             .partial)
     }
 
-    /// Adds the time and address of each token's last use. Separate daemons and older servers don't report these.
+    /// Adds the time and address of each token's last use. Separate daemons don't report these.
     pub async fn add_last_uses(&self, tokens: &mut [Token]) {
         let Some(cluster) = &self.cluster else { return };
         let uses = cluster.get::<BTreeMap<String, TokenUse>>(TOKEN_USES_PATH).await.if_available();

@@ -313,9 +313,6 @@ pub(super) fn purge(flags: &Flags, target: &str, scope: Scope<'_>, is_confirmed:
         let agent = session.reader(current.as_ref()).await?;
         let list = session.list(&agent, &volume).await;
         let list = list.map_err(|error| error.context(format!("failed to purge the backups of {volume}")))?;
-        if !matches!(scope, Scope::Cluster) {
-            session.require_current_master()?;
-        }
 
         let plan = PurgePlan::of(&list, scope)?;
         confirm(&format!("This permanently deletes {}.", plan.subject), is_confirmed)?;
@@ -341,7 +338,6 @@ pub(super) fn purge(flags: &Flags, target: &str, scope: Scope<'_>, is_confirmed:
 pub(super) fn cancel_purge(flags: &Flags, target: &str) -> CommandResult {
     let as_json = flags.json()?;
     let volume = with_session(flags, async |session| {
-        session.require_current_master()?;
         let (volume, _) = session.resolve(&session.volumes().await?, target).await?;
         session.post(json!({"cancel_purge": volume})).await.map(|_| volume)
     })?;
@@ -354,7 +350,6 @@ pub(super) fn cancel_purge(flags: &Flags, target: &str) -> CommandResult {
 
 /// Reads all data of the repositories that have backups of the volumes at or below a path.
 async fn verify(session: &CommandSession<'_>, target: &str) -> anyhow::Result<()> {
-    session.require_current_master()?;
     let paths = paths_for(&session.master(), target).await?;
     let volumes = session.backups.statuses.iter().map(|status| &status.volume);
     let volumes = volumes

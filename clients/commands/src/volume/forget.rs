@@ -94,7 +94,6 @@ fn forget_persistent(flags: &Flags, id: &str) -> CommandResult {
                 visible(id)
             )
         })?;
-        session.require_current_master()?;
         let instance = status.volume.instance();
         for sibling in session.backups.statuses.iter().filter(|other| other.volume.instance() == instance) {
             session.post(json!({"give_up": sibling.volume})).await?;

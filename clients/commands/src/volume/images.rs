@@ -14,7 +14,6 @@ use crate::image_pull::{self, Forbidden};
 
 api::responses! {
     struct AppResponse { app: AppPulls }
-    /// An older Marathon lists no pulls.
     struct AppPulls { pulls: Vec<PullRequest> }
 }
 

@@ -218,7 +218,7 @@ fn warn_unsealed(error: &anyhow::Error) {
     ));
 }
 
-/// Lets tasks mount a replaced volume again. Older masters and agents refuse that, and have no seals.
+/// Lets tasks mount a replaced volume again.
 async fn unseal(master: &Master, volume: &Volume) {
     let Ok(job) = transfer(&volume.agent_id, &volume.reference(), "unseal", Step::Unseal) else { return };
     if let Err(error) = master.send(&json_request("/volumes", &json!({"transfer": job})), "seals").await {

@@ -99,7 +99,6 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 
         unneeded.remove(path.as_str());
         if is_unneeded {
-            session.require_current_master()?;
             session.post(json!({"unneeded": path.as_str()})).await?;
             unneeded.insert(path.as_str().to_owned());
         } else {

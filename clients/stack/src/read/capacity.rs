@@ -1,18 +1,13 @@
-//! Reads the quotas. A user who may not see them learns of them when an instance waits.
+//! Reads the quotas. The master leaves out those that the user may not see.
 
 use client::{App, Capacity, Master, Optional as _, RoleQuotas, escape};
 
 use crate::Clients;
 use crate::logic::placement::capacity::{require_spare_quota, restarts_start_first};
 
-/// The quotas and the agents, with the shares of the workloads below `scope` if the master reports them.
+/// The quotas and the agents, with the shares of the workloads below `scope`.
 pub(super) async fn fetch(master: &Master, scope: &str) -> client::Result<Capacity> {
-    let path = format!("/roles?shares={}", escape(scope));
-    let mut capacity = master.get::<Capacity>(&path).await.if_available()?.unwrap_or_default();
-    if capacity.shares.is_none() {
-        capacity.slaves = master.agents().await?;
-    }
-    Ok(capacity)
+    master.get(&format!("/roles?shares={}", escape(scope))).await
 }
 
 /// Refuses the restart of a service if its quota has no room for the instance that starts first.

@@ -50,7 +50,7 @@ async fn send(clients: &Clients, run: &DryRun) -> anyhow::Result<Replies> {
         if let Ok(diff) = &replies.workloads {
             anyhow::ensure!(
                 diff.apps.len() + diff.pods.len() == count,
-                "Marathon can't plan stacks; upgrade it"
+                "Marathon's dry run lacks some definitions"
             );
         }
     }

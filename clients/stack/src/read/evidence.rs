@@ -89,7 +89,7 @@ async fn watch_app(master: &Master, app: &App, trigger: Trigger) -> anyhow::Resu
     }
 }
 
-/// `None` if the master is too old, or the user may not view the app.
+/// `None` if the master is one of Mesos, or the user may not view the app.
 async fn fetch(master: &Master, path: &str) -> anyhow::Result<Option<AppTraffic>> {
     let answer = timeout(REQUEST_TIMEOUT, Box::pin(master.get::<AppTraffic>(path))).await;
     Ok(answer.context("the master doesn't answer")?.if_available()?)

@@ -2,15 +2,13 @@
 
 use std::time::Duration;
 
-use client::{App, AppList, Deployment, Error, Marathon, Outage, StackStatus, escape};
-use compose::stack::LABEL;
-use http::StatusCode;
+use client::{App, Error, Marathon, Outage, StackStatus, escape};
 use tokio::time::Instant;
 
 /// After a burst, requests are spaced to stay below the default `--restricted_rate_limit`.
 const REQUEST_SPACING: Duration = Duration::from_millis(25);
 const BURST: Duration = Duration::from_millis(250);
-/// The interval after errors, and for a Marathon without long polling.
+/// The interval after errors.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The changes of a stack's status.
@@ -72,7 +70,7 @@ impl<'a> Feed<'a> {
         }
     }
 
-    /// Long-polls the stack's status. For a Marathon without that route, it pauses and builds one with an empty token.
+    /// Long-polls the stack's status.
     async fn request(&self) -> Result<StackStatus, Error> {
         let path = format!(
             "/overview/stack?name={}&apps={}&after={}",
@@ -80,23 +78,6 @@ impl<'a> Feed<'a> {
             self.with_apps,
             escape(&self.token)
         );
-        match self.marathon.get(&path).await {
-            Err(Error::Refused { status: StatusCode::NOT_FOUND, .. }) => {}
-            status => return status,
-        }
-
-        tokio::time::sleep(POLL_INTERVAL).await;
-        let deployments: Vec<Deployment> = self.marathon.get("/v2/deployments").await?;
-        let AppList { mut apps } = self.marathon.get("/v2/apps?embed=apps.failures").await?;
-        apps.retain(|app| app.labels.get(LABEL).is_some_and(|stack| stack == self.stack));
-        Ok(StackStatus {
-            token: String::new(),
-            apps,
-            unfinished: deployments
-                .into_iter()
-                .flat_map(|deployment| deployment.current_actions)
-                .filter_map(|action| action.app.or(action.pod))
-                .collect(),
-        })
+        self.marathon.get(&path).await
     }
 }

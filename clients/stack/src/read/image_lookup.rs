@@ -23,14 +23,13 @@ pub async fn resolve_all(master: &Master, requests: &[PullRequest]) -> Vec<Resol
     resolutions
 }
 
-/// Looks up one image. The result is empty if the master is too old for lookups.
+/// Looks up one image.
 async fn resolve(master: &Master, request: &PullRequest) -> Resolution {
     let message = match master.send(&json_request(ROUTE, &json!(request)), "digests").await {
         Ok(response) => match serde_json::from_slice(&response.body) {
             Ok(resolution) => return resolution,
             Err(error) => format!("{ROUTE}: unexpected response: {error}"),
         },
-        Err(client::Error::OldMaster { .. }) => return Resolution::default(),
         Err(error) => error.to_string(),
     };
     Resolution { message, is_outage: true, ..Resolution::default() }

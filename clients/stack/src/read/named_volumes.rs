@@ -1,15 +1,13 @@
-//! Reads the records of named volumes from the master, or from the agents if it is too old to keep them.
+//! Reads the records of named volumes from the master.
 
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
-use client::{Agent, AgentList, Master, NamedVolumes, parse};
+use anyhow::Context as _;
+use client::{Agent, Master, NamedVolumes, Optional as _};
 use futures_util::future::join_all;
-use http::StatusCode;
-use http_client::HttpRequest;
-use model::volumes::{ListedVolume, Presence, VolumeList, VolumeRecord};
+use model::volumes::{ListedVolume, Presence, VolumeList};
 use ring::digest::{SHA256, digest};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use wire::query::encode;
 
 use crate::logic::volumes::records::Records;
@@ -22,13 +20,11 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Records {
-    /// Fetches the records, waiting briefly for connected agents that haven't reported yet. Falls back to asking the agents.
+    /// Fetches the records, waiting briefly for connected agents that haven't reported yet.
     pub async fn fetch(master: &Master) -> anyhow::Result<Records> {
         let is_settled = |list: &VolumeList| list.unlisted.keys().all(|agent| list.down.contains(agent));
-        Ok(match wait_for(master, "/volumes", is_settled).await? {
-            Some(list) => Records { list, is_tracked: true },
-            None => Records { list: Box::pin(ask_agents(master)).await?, is_tracked: false },
-        })
+        let list = wait_for(master, "/volumes", is_settled).await?;
+        Ok(Records { is_tracked: list.is_some(), list: list.unwrap_or_default() })
     }
 
     /// Also waits for the agents that are reconnecting after an upgrade or a restore, and for the first scan of the
@@ -45,7 +41,7 @@ impl Records {
     }
 }
 
-/// The master's list, once a condition holds or the wait is over; `None` from an older master.
+/// The master's list, once a condition holds or the wait is over; `None` from Mesos, which has no named volumes.
 async fn wait_for(
     master: &Master,
     page: &str,
@@ -53,19 +49,7 @@ async fn wait_for(
 ) -> anyhow::Result<Option<VolumeList>> {
     let deadline = Instant::now() + REPORT_TIMEOUT;
     loop {
-        let reply = master.request(&HttpRequest::get(page)).await?;
-        if reply.status == StatusCode::NOT_FOUND {
-            return Ok(None);
-        }
-        ensure!(
-            reply.status.is_success(),
-            "/volumes at {}: {} {}",
-            reply.from,
-            reply.status,
-            reply.message()
-        );
-
-        let list = serde_json::from_slice(&reply.body).context("/volumes: unexpected response")?;
+        let Some(list) = master.get(page).await.if_supported()? else { return Ok(None) };
         if is_done(&list) || Instant::now() >= deadline {
             return Ok(Some(list));
         }
@@ -73,42 +57,10 @@ async fn wait_for(
     }
 }
 
-/// Builds the list from the agents' own answers, for a master without records. Agents that don't answer count as down.
-async fn ask_agents(master: &Master) -> anyhow::Result<VolumeList> {
-    let AgentList { slaves, recovered_slaves, lost_slaves } = master.get("/slaves").await?;
-    let mut list = VolumeList::default();
-    let mut away: Vec<&Agent> = recovered_slaves.iter().chain(&lost_slaves).collect();
-    for agents in slaves.chunks(MAX_PARALLEL) {
-        let answers = join_all(agents.iter().map(|agent| ask_agent(master, agent))).await;
-        for (agent, answer) in agents.iter().zip(answers) {
-            match answer {
-                Ok(volumes) => list.volumes.extend(volumes),
-                Err(_) => away.push(agent),
-            }
-        }
-    }
-    list.with_trash = slaves.iter().map(|agent| agent.id.clone()).collect();
-    list.unlisted = away.into_iter().map(|agent| (agent.id.clone(), agent.hostname.clone())).collect();
-    list.down = list.unlisted.keys().cloned().collect();
-    Ok(list)
-}
-
-async fn ask_agent(master: &Master, agent: &Agent) -> anyhow::Result<Vec<ListedVolume>> {
-    let reply = master.client_for(agent)?.send(&HttpRequest::get("/volumes")).await?;
-    if reply.status == StatusCode::NOT_FOUND {
-        return Ok(Vec::new());
-    }
-    ensure!(reply.status.is_success(), "{} {}", reply.status, reply.message());
-    let rows = parse::<NamedVolumes>(&reply.body).context("its answer is not JSON")?.volumes;
-    let records = rows.into_iter().map(|row| VolumeRecord {
-        id: id_of(&agent.id, &row.volume),
-        agent_id: agent.id.clone(),
-        host: agent.hostname.clone(),
-        containers: u32::try_from(row.containers).unwrap_or(u32::MAX),
-        path: row.volume,
-        ..VolumeRecord::default()
-    });
-    Ok(records.map(|record| ListedVolume { record, ..ListedVolume::default() }).collect())
+async fn has_volume(master: &Master, agent: &Agent, path: &str) -> anyhow::Result<bool> {
+    let client = master.client_for(agent)?;
+    let answer = timeout(REPORT_TIMEOUT, client.get::<NamedVolumes>("/volumes")).await;
+    Ok(answer.context("the agent doesn't answer")??.volumes.iter().any(|row| row.volume == path))
 }
 
 /// The id that `tepui volume list` shows. It predates the records' ids, and scripts rely on it.
@@ -129,12 +81,9 @@ pub async fn await_report(master: &Master, agent_id: &str, path: &str, exists: b
 /// that, the next launch would create an empty volume.
 pub async fn await_copies(master: &Master, path: &str) -> anyhow::Result<()> {
     for agents in master.agents().await?.chunks(MAX_PARALLEL) {
-        let requests =
-            agents.iter().map(|agent| tokio::time::timeout(REPORT_TIMEOUT, ask_agent(master, agent)));
+        let requests = agents.iter().map(|agent| has_volume(master, agent, path));
         for (agent, answer) in agents.iter().zip(join_all(requests).await) {
-            let answer = answer.unwrap_or_else(|_| Err(anyhow::anyhow!("the agent doesn't answer")));
-            let rows = warn_if_unknown(&format!("new copies on {}", agent.hostname), answer);
-            if rows.iter().flatten().any(|row| row.record.path == path) {
+            if warn_if_unknown(&format!("new copies on {}", agent.hostname), answer) == Some(true) {
                 await_report(master, &agent.id, path, true).await?;
             }
         }

@@ -19,7 +19,7 @@ use crate::progress::{self, warn_if_unknown};
 const SILENCE_INTERVAL: Duration = Duration::from_secs(3);
 const MAX_SILENT_INTERVALS: usize = 3;
 
-/// All absent agents. Empty if the master is too old to report them.
+/// All absent agents. Empty under Mesos, which doesn't report them.
 async fn fetch_all(master: &Master) -> client::Result<Outages> {
     let Some(volumes) = master.get::<VolumeList>("/volumes").await.if_available()? else {
         return Ok(Outages::default());

@@ -26,7 +26,7 @@ pub struct Reachability {
     list: AddressList,
     /// Why the list couldn't be read.
     error: Option<String>,
-    /// By task id. A task is missing if its agent is too old to tell.
+    /// By task id. A task is missing if its agent can't tell.
     listeners: BTreeMap<String, Result<Listeners, String>>,
 }
 

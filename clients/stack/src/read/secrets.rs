@@ -1,7 +1,7 @@
 //! Reads the secret store.
 
 use anyhow::{Context as _, ensure};
-use client::{Error, Master, Permissions, SecretList, escape, json_request, parse};
+use client::{Master, Permissions, SecretList, escape, json_request, parse};
 use compose::stack::Stack;
 use serde_json::{Value, json};
 
@@ -16,11 +16,7 @@ pub async fn list(master: &Master) -> anyhow::Result<SecretList> {
 
 pub(super) async fn may_list(master: &Master, directory: &str) -> anyhow::Result<bool> {
     let path = format!("/access/may?action=list_secrets&path={}", escape(directory));
-    match master.get::<Permissions>(&path).await {
-        // An older master doesn't know the action.
-        Err(Error::Refused { status: http::StatusCode::BAD_REQUEST, .. }) => Ok(true),
-        answer => Ok(answer?.allowed),
-    }
+    Ok(master.get::<Permissions>(&path).await?.allowed)
 }
 
 /// The digests that name the entries of a stack.

@@ -3,12 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::anyhow;
 use client::text::visible;
-use client::{Agent, AgentClient, Master, Trash, parse};
+use client::{Agent, AgentClient, Master, Optional as _, Trash};
 use futures_util::future::join_all;
-use http::StatusCode;
-use http_client::HttpRequest;
 use model::volumes::VolumeList;
 use tokio::time::timeout;
 
@@ -19,14 +17,9 @@ use crate::progress::{self, warn_if_unknown};
 /// A host may have failed before the master has noticed it.
 const TRASH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The records in an agent's trash. An older agent has none.
+/// The records in an agent's trash. One of Mesos has none.
 pub async fn fetch_trash(agent: &AgentClient) -> anyhow::Result<Trash> {
-    let reply = agent.send(&HttpRequest::get("/trash")).await?;
-    if reply.status == StatusCode::NOT_FOUND {
-        return Ok(Trash::default());
-    }
-    anyhow::ensure!(reply.status.is_success(), "{} {}", reply.status, reply.message());
-    parse(&reply.body).context("unexpected response")
+    Ok(agent.get("/trash").await.if_supported()?.unwrap_or_default())
 }
 
 /// Fetches the trash of the agents that are up, with a note for each that doesn't answer.

@@ -57,7 +57,7 @@ impl<'a> Lease<'a> {
     }
 
     /// Waits for the lease, or with `seizes` takes it from its holder.
-    /// Also returns `Ok`, without holding the lease, if the master keeps no records or refuses access to this one.
+    /// Also returns `Ok`, without holding the lease, if the master refuses access to the record.
     pub async fn acquire(&self, seizes: bool) -> anyhow::Result<()> {
         loop {
             match self.send(if seizes { StackChange::Seize } else { StackChange::Acquire }).await {
@@ -68,15 +68,9 @@ impl<'a> Lease<'a> {
                 Err(error) if is_conflict(&error) => {
                     progress::report(Progress::Waiting { reason: error.to_string() });
                 }
-                // Older masters keep no records, and the name of a native stack may be outside of the user's paths. The
-                // schedulers check the permission for each object.
-                Err(
-                    Error::OldMaster { .. }
-                    | Error::Refused {
-                        status: StatusCode::NOT_FOUND | StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED,
-                        ..
-                    },
-                ) => return Ok(()),
+                // The name of a native stack may be outside of the user's paths. The schedulers check the permission for
+                // each object.
+                Err(error) if error.is_forbidden() => return Ok(()),
                 Err(error) => return Err(error.into()),
             }
 

@@ -1,7 +1,5 @@
 //! Records and confirms [releases](crate::logic::release).
 
-use client::Error;
-use http::StatusCode;
 use model::releases::NewRelease;
 use model::stacks::StackChange;
 use serde_json::json;
@@ -48,17 +46,11 @@ pub async fn keep(
         anyhow::Ok(lease.update(StackChange::KeepRelease(new)).await?)
     };
 
-    let Err(error) = Box::pin(kept).await else { return };
-    let why = match error.downcast_ref::<Error>() {
-        // An older master fails to parse the request.
-        Some(Error::Refused { status: StatusCode::BAD_REQUEST, message, .. })
-            if message.contains("unknown variant") =>
-        {
-            "the servers are too old to keep releases".to_owned()
-        }
-        _ => format!("{error:#}"),
-    };
-    warn(format_args!("no release was recorded, so `tepui rollback` can't return to this state: {why}"));
+    if let Err(error) = Box::pin(kept).await {
+        warn(format_args!(
+            "no release was recorded, so `tepui rollback` can't return to this state: {error:#}"
+        ));
+    }
 }
 
 /// Records that the stack runs an earlier release again. A service that stays stopped wasn't seen to work.

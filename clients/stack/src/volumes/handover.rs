@@ -16,14 +16,11 @@ use super::users::retry;
 use crate::logic::volumes::records::Records;
 
 api::responses! {
-    #[serde(rename_all = "camelCase")]
-    struct Features { takes_handovers: bool }
     struct ReplacedList { apps: Vec<ReplacedOfApp> }
     struct ReplacedOfApp { id: String, replaced: BTreeSet<VolumeRef> }
 }
 
-/// Seals the volumes that an app has left, so that a Marathon that is restored from an older backup can't use them. An
-/// older version of Marathon lists no such volumes.
+/// Seals the volumes that an app has left, so that a Marathon that is restored from an older backup can't use them.
 pub async fn seal_replaced(master: &Master, marathon: &Marathon, app: &PathId) -> anyhow::Result<()> {
     let listed: ReplacedList = retry(|| marathon.get("/v2/volumes")).await?;
     for volume in
@@ -53,9 +50,6 @@ pub async fn plan(
     instance: Option<&str>,
     parts: &mut [Part],
 ) -> anyhow::Result<Handover> {
-    let features: Features = retry(|| session.marathon.get("/v2/volumes")).await?;
-    ensure!(features.takes_handovers, "the leading Marathon is older than this command; upgrade it");
-
     let app_volumes = fetch_app(session, app).await?;
     let reservation = new_reservation(app)?;
     let mut parts: Vec<&mut Part> = parts.iter_mut().filter(|part| part.volume.path().is_none()).collect();

@@ -5,14 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::Context as _;
 use api::labels::{FRAMEWORK_LABEL, RESERVATION_LABEL};
 use client::text::visible;
 use client::{Agent, AgentList, Framework, Marathon, Master, Trash, Volumes};
 use model::overview::{Reservation, Reservations, VolumeState};
 use model::volumes::operations::Plan;
 use model::volumes::{ListedVolume, Presence, VolumeList};
-use serde_json::Value;
 
 use super::{Kind, Volume};
 use crate::logic::volumes::records::Records;
@@ -34,15 +32,7 @@ pub async fn fetch_reservations(
             client::escape(value),
             rows.len()
         );
-        let answer: Value = master.get(&path).await?;
-        // Older masters respond with `/overview`.
-        anyhow::ensure!(
-            answer.get("reservations").is_some(),
-            "the master at {} is older than this command and has no reservations; upgrade it",
-            master.address
-        );
-        let page: Reservations = serde_json::from_value(answer)
-            .with_context(|| format!("{RESERVATIONS_PATH}: unexpected JSON"))?;
+        let page: Reservations = master.get(&path).await?;
         let is_last = page.reservations.is_empty() || rows.len() + page.reservations.len() >= page.found;
         rows.extend(page.reservations);
         if is_last {

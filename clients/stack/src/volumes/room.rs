@@ -49,7 +49,7 @@ pub fn check(agent: &Agent, moved: &[&Volume], apps: &[WithJson<App>]) -> anyhow
             "{id} allows one instance per host, and has one on {host}"
         );
 
-        let is_taken = |port: &u16| !agent.resources.has_port(*port) || agent.is_port_taken(*port);
+        let is_taken = |port: &u16| !agent.resources.has_port(*port) || agent.used_resources.has_port(*port);
         if count > 0
             && let Some(port) = fixed_ports(app).into_iter().find(is_taken)
         {

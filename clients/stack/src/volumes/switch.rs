@@ -54,8 +54,6 @@ impl<'a> Switch<'a> {
         old: Vec<Volume>,
         to: Host,
     ) -> anyhow::Result<Switch<'a>> {
-        session.require_current_master()?;
-
         for copy in old.iter().filter(|copy| copy.agent_id != to.id) {
             let name = copy.reference();
             ensure!(copy.state != VolumeState::Unreachable, "{}", silence(copy));

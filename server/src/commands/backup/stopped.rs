@@ -105,7 +105,7 @@ pub(super) async fn servers_at(member: &Membership, addresses: Vec<IpAddr>) -> V
     answering_servers(addresses, member.view.settings.ports.cluster, &fingerprint).await
 }
 
-/// Whether this server runs. Checks both the lock and the port: older versions hold no lock, and a server that has lost its
+/// Whether this server runs. Checks both the lock and the port: this directory may be a copy, and a server that has lost its
 /// address doesn't answer.
 pub(super) async fn is_running(member: &Membership) -> bool {
     is_serving(&member.layout) || !servers_at(member, vec![member.address]).await.is_empty()

@@ -27,7 +27,7 @@ pub(super) async fn problems(handle: &Handle, probes: &[Probe]) -> Vec<Problem> 
     }
 }
 
-/// The report of a component's leader. `None` if that is too old for it, or has failed its probe, which is a problem already.
+/// The report of a component's leader. `None` if that has failed its probe, which is a problem already.
 async fn fetch<T: DeserializeOwned>(
     handle: &Handle,
     probes: &[Probe],
@@ -39,5 +39,5 @@ async fn fetch<T: DeserializeOwned>(
     });
     let Some(leader) = leader else { return Ok(None) };
     let address = component_address(handle, leader.server, component);
-    Ok(serde_json::from_value(Box::pin(fetch_json(handle.client(), &address, path)).await?)?)
+    Ok(Some(serde_json::from_value(Box::pin(fetch_json(handle.client(), &address, path)).await?)?))
 }

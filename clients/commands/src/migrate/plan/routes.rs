@@ -112,7 +112,7 @@ pub(super) async fn find_silent(
     }))
 }
 
-/// `None` if the command knows no gateway, or that is too old or has no ingress.
+/// `None` if the command knows no gateway, or that has no ingress.
 async fn ask_ingress(
     master: &Master,
     definition: &Definition,

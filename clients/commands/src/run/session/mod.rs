@@ -257,7 +257,6 @@ impl Run {
     async fn event(&mut self, event: Event) -> Step {
         match event.r#type() {
             event::Type::Offers => {
-                self.complete_volumes().await;
                 self.offers(event.offers.map(|offers| offers.offers).unwrap_or_default()).await;
             }
             event::Type::Message => event.message.iter().for_each(|message| self.on_message(message)),

@@ -1,9 +1,7 @@
 //! Places the task by the master's records of its named volumes.
 
-use client::Master;
-use model::volumes::{Demand, Obstacle, Placement, Terms, VolumeMap, VolumeUpdate, named_in};
+use model::volumes::{Demand, Obstacle, Placement, Terms, VolumeUpdate, named_in};
 use security::access::Path;
-use stack::logic::volumes::records::Records;
 use wire::v1::scheduler::event::Message;
 
 use super::super::options::RunOptions;
@@ -38,22 +36,6 @@ impl Run {
     pub(super) fn on_message(&mut self, message: &Message) {
         if let Some(update) = VolumeUpdate::from_message(message) {
             self.volumes.get_or_insert_default().apply(update);
-        }
-    }
-
-    /// Asks the agents for their volumes if the master has sent no records, because it is older.
-    pub(super) async fn complete_volumes(&mut self) {
-        let leader = self.detector.leader().borrow().clone();
-        if let Some(leader) = leader
-            && self.volumes.is_none()
-            && watched_paths(&self.options).is_some()
-        {
-            let records = Box::pin(Records::fetch(&Master::new(&self.options.http, leader.address))).await;
-            if let Err(error) = &records {
-                self.note(&format!("the agents of the named volumes are unknown: {error:#}"));
-            }
-            self.volumes =
-                Some(VolumeMap::of(records.unwrap_or_default().all().cloned(), Default::default()));
         }
     }
 

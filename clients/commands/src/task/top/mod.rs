@@ -37,7 +37,7 @@ model::flags! {
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<TopFlags>();
 
-/// Agents of earlier versions ignore the parameter.
+/// Mesos ignores the parameter.
 const STATISTICS_PATH: &str = "/monitor/statistics?footprint=true";
 /// Maximum number of concurrent requests to agents.
 const MAX_REQUESTS: usize = 64;

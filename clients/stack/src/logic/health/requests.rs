@@ -75,8 +75,8 @@ impl Check {
     /// `None` if the trigger doesn't apply.
     pub fn begin(first: AppTraffic, trigger: Trigger) -> Option<Check> {
         let lately = Counts::up_to_age(&first, TRAFFIC_STEP);
-        let has_failures = (trigger >= Trigger::Failures || !first.is_judged)
-            && (lately.errors() >= MIN_ERRORS || first.waiting > 0);
+        let has_failures =
+            trigger >= Trigger::Failures && (lately.errors() >= MIN_ERRORS || first.waiting > 0);
         let has_traffic = trigger >= Trigger::Requests && lately.requests >= MIN_REQUESTS;
         if first.failing.is_empty() && !has_failures && !has_traffic {
             return None;
@@ -122,7 +122,7 @@ impl Check {
     /// Judges the figures that were requested `elapsed` after `first`.
     fn compare(&mut self, elapsed: Duration, traffic: &AppTraffic) -> Option<Requests> {
         let all = Counts::between(&self.first, traffic);
-        let cause = find_cause(traffic, &all);
+        let cause = Some(traffic.failing.clone()).filter(|cause| !cause.is_empty());
         self.failing_since = cause.as_ref().and(self.failing_since.or(Some(elapsed)));
         if elapsed < REPORT_INTERVAL {
             return None;
@@ -146,16 +146,6 @@ impl Check {
         let is_down = fresh.gateway_errors * 2 > fresh.requests;
         (is_over || is_confirmed).then_some(Requests::Failing { cause, is_down })
     }
-}
-
-/// The gateways' verdict. Servers up to 4c2d514bd don't pass it on, so the `counts` of the check stand in for it.
-fn find_cause(traffic: &AppTraffic, counts: &Counts) -> Option<String> {
-    if traffic.is_judged {
-        return Some(traffic.failing.clone()).filter(|cause| !cause.is_empty());
-    }
-
-    let has_enough = counts.gateway_errors >= MIN_ERRORS || counts.errors() >= MIN_REQUESTS;
-    (has_enough && counts.errors() * 2 > counts.requests).then(|| "most of its requests get 5xx".to_owned())
 }
 
 #[derive(Debug, Default)]
@@ -245,18 +235,18 @@ mod tests {
         serde_json::from_value(json!({"recent": {"seconds": now + 1}, "points": points})).unwrap()
     }
 
-    /// Runs a check from `start` on. The gateway's verdict is "failing" in the `reported` seconds; an earlier version has
-    /// none. Returns the result and the duration in seconds.
+    /// Runs a check from `start` on. The gateway's verdict is "failing" in the `reported` seconds.
+    /// Returns the result and the duration in seconds.
     fn run(
         start: u32,
         trigger: Trigger,
-        reported: Option<&Range<u32>>,
+        reported: &Range<u32>,
         request_at: impl Fn(u32) -> Request,
     ) -> (Requests, u32) {
         let traffic_at = |now: u32| {
-            let is_failing = reported.is_some_and(|seconds| seconds.contains(&(now / 5 * 5)));
+            let is_failing = reported.contains(&(now / 5 * 5));
             let failing = if is_failing { "it fails" } else { "" }.to_owned();
-            AppTraffic { failing, is_judged: reported.is_some(), ..figures(now, &request_at) }
+            AppTraffic { failing, ..figures(now, &request_at) }
         };
         let Some(mut check) = Check::begin(traffic_at(start), trigger) else {
             return (Requests::Unremarkable, 0);
@@ -273,7 +263,7 @@ mod tests {
         }
     }
 
-    const NEVER: Option<&Range<u32>> = Some(&(0..0));
+    const NEVER: &Range<u32> = &(0..0);
 
     fn failing(is_down: bool) -> Requests {
         Requests::Failing { cause: "it fails".to_owned(), is_down }
@@ -283,12 +273,9 @@ mod tests {
     fn only_failures_after_the_rollout_count() {
         // Each position between two reports, and around the end of a step.
         for start in 105..125 {
-            let change =
-                |before: Request, after: Request, reported: Range<u32>| {
-                    run(start, Trigger::Requests, Some(&reported), |second| {
-                        if second < start { before } else { after }
-                    })
-                };
+            let change = |before: Request, after: Request, reported: Range<u32>| {
+                run(start, Trigger::Requests, &reported, |second| if second < start { before } else { after })
+            };
 
             assert_eq!(change(Request::Served, Request::Broken, start + 8..999).0, failing(true), "{start}");
             assert_eq!(
@@ -320,7 +307,6 @@ mod tests {
             AppTraffic {
                 failing: if is_failing { "it fails" } else { "" }.to_owned(),
                 waiting: if reported <= end { u64::from(reported - 100) } else { 0 },
-                is_judged: true,
                 ..figures(now, &request_at)
             }
         };
@@ -351,7 +337,7 @@ mod tests {
             let mostly = |second: u32| if second.is_multiple_of(5) { Request::Served } else { error };
 
             assert_eq!(run(104, Trigger::Requests, NEVER, mostly).0, Requests::Unremarkable);
-            assert_eq!(run(104, Trigger::Requests, Some(&(115..120)), mostly).0, Requests::Unremarkable);
+            assert_eq!(run(104, Trigger::Requests, &(115..120), mostly).0, Requests::Unremarkable);
             assert_eq!(run(104, Trigger::Verdict, NEVER, mostly), (Requests::Unremarkable, 0));
         }
     }
@@ -361,7 +347,7 @@ mod tests {
         let some_fail = |second: u32| if second % 5 < 2 { Request::Broken } else { Request::Served };
 
         assert_eq!(run(104, Trigger::Requests, NEVER, some_fail), (Requests::Unremarkable, 11));
-        assert_eq!(run(104, Trigger::Requests, Some(&(0..999)), some_fail).0, failing(false));
+        assert_eq!(run(104, Trigger::Requests, &(0..999), some_fail).0, failing(false));
     }
 
     #[test]
@@ -369,23 +355,10 @@ mod tests {
         let until_100 = |second: u32| if second < 100 { Request::AppError } else { Request::Absent };
 
         for start in [110, 600] {
-            let result = |reported: Range<u32>| run(start, Trigger::Failures, Some(&reported), until_100).0;
+            let result = |reported: Range<u32>| run(start, Trigger::Failures, &reported, until_100).0;
             assert_eq!(result(10..700), Requests::Suspect("it fails".to_owned()));
             assert_eq!(result(10..100), Requests::Unremarkable);
         }
-    }
-
-    #[test]
-    fn the_figures_of_an_earlier_server_stand_in_for_its_verdict() {
-        let fails = |period: u32, error: Request, others: Request| {
-            let request_at = |second: u32| if second.is_multiple_of(period) { error } else { others };
-            matches!(run(104, Trigger::Verdict, None, request_at).0, Requests::Failing { .. })
-        };
-
-        assert!(fails(2, Request::AppError, Request::Absent));
-        assert!(fails(4, Request::Broken, Request::Absent));
-        assert!(!fails(4, Request::AppError, Request::Absent));
-        assert!(!fails(3, Request::AppError, Request::Served));
     }
 
     #[test]

@@ -24,30 +24,23 @@ struct Demand<'a> {
 /// The stack's part of the resources in use: its instances, and the holds of its replicas.
 struct Usage<'a> {
     agents: &'a [Agent],
-    /// By app. `None` from an older master, for which Marathon's instances give an estimate.
-    shares: Option<BTreeMap<&'a str, Vec<&'a WorkloadShare>>>,
+    /// By app.
+    shares: BTreeMap<&'a str, Vec<&'a WorkloadShare>>,
 }
 
 impl<'a> Usage<'a> {
     fn new(capacity: &'a Capacity) -> Usage<'a> {
         let mut by_app = BTreeMap::<_, Vec<_>>::new();
-        for share in capacity.shares.iter().flatten() {
+        for share in &capacity.shares {
             by_app.entry(share.path.as_str()).or_default().push(share);
         }
-        Usage { agents: &capacity.slaves, shares: capacity.shares.is_some().then_some(by_app) }
+        Usage { agents: &capacity.slaves, shares: by_app }
     }
 
     /// What counts against the quota for an app.
     fn consumed_by(&self, app: &App, resource: &str) -> f64 {
-        if let Some(shares) = &self.shares {
-            let shares = shares.get(app.id.as_str()).into_iter().flatten();
-            return shares.map(|share| share.resources.amount(resource)).sum();
-        }
-
-        // A missing instance may have started since Marathon's answer, and must not block the fix of its crash loop.
-        let each = app.amount(resource);
-        let held: f64 = self.agents.iter().map(|agent| agent.held_for(&app.id, resource)).sum();
-        (each * app.tasks.len() as f64 + held).max(each * app.instances as f64)
+        let shares = self.shares.get(app.id.as_str()).into_iter().flatten();
+        shares.map(|share| share.resources.amount(resource)).sum()
     }
 
     /// Gives back what an app takes on an agent.
@@ -57,13 +50,8 @@ impl<'a> Usage<'a> {
 
     /// What an app takes on one agent.
     fn taken_by(&self, app: &App, agent: &Agent, resource: &str) -> f64 {
-        let Some(shares) = &self.shares else {
-            return app.amount(resource) * f64::from(instances_on(app, agent))
-                + agent.held_for(&app.id, resource);
-        };
-
         let share =
-            shares.get(app.id.as_str()).into_iter().flatten().find(|share| share.agent_id == agent.id);
+            self.shares.get(app.id.as_str()).into_iter().flatten().find(|share| share.agent_id == agent.id);
         share.map_or(0.0, |share| share.resources.amount(resource))
     }
 }
@@ -380,7 +368,6 @@ mod tests {
     fn instance_that_marathon_has_not_listed_belongs_to_its_app() {
         let no_tasks = json!([]);
         assert_eq!(errors(64, &no_tasks, &shares("/shop/web")), "");
-        assert_eq!(errors(64, &no_tasks, &Value::Null), "");
         assert!(errors(64, &no_tasks, &shares("/shop/other")).contains("the quota of shop"));
     }
 
@@ -397,14 +384,10 @@ mod tests {
     #[test]
     fn only_growth_needs_quota_and_room() {
         let tasks = json!([{"slaveId": "a1"}]);
-        for shares in [shares("/shop/web"), Value::Null] {
-            assert_eq!(errors(64, &tasks, &shares), "");
+        let shares = shares("/shop/web");
+        assert_eq!(errors(64, &tasks, &shares), "");
 
-            let refusal = errors(65, &tasks, &shares);
-            assert!(
-                refusal.contains("the quota of shop") && refusal.contains("no active agent"),
-                "{refusal}"
-            );
-        }
+        let refusal = errors(65, &tasks, &shares);
+        assert!(refusal.contains("the quota of shop") && refusal.contains("no active agent"), "{refusal}");
     }
 }

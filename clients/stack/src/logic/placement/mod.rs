@@ -1,7 +1,7 @@
 //! Chooses the agent of each placement set. No I/O.
 //!
 //! Schedulers follow the volumes by the rule of [`model::volumes`]. Only what that can't express is pinned to a host name:
-//! the use of a host, the choice among several copies, and everything under an older master.
+//! the use of a host, and the choice among several copies.
 //!
 //! A set stays where its data is, or where it runs. A new one that uses its host goes to the stack's home agent: that of
 //! the other such sets, unless another agent has more of its host paths.
@@ -240,7 +240,7 @@ pub fn place(
         let members: Vec<&Object> = set.members.iter().map(|member| &stack.objects[*member]).collect();
         let pinned = members.iter().find_map(|member| cluster.host_of(member));
         let given_up = placer.give_up(set, members.iter().any(|member| snapshot.find(member).is_some()));
-        let needs_pin = !records.is_tracked || placer.needs_pin(set, &members);
+        let needs_pin = placer.needs_pin(set, &members);
         let deployed = members.iter().filter_map(|member| snapshot.find(member));
         let mounted = deployed.flat_map(|old| old.definition.named_volumes()).collect();
         let demand = Demand { set, members, mounted, pinned, uses_host: uses_host(set) };
@@ -553,7 +553,8 @@ impl<'a> Placer<'a> {
             let cpus = free.get("cpus") - milli(promised.iter().map(|other| other.cpus).sum());
             let mem = free.get("mem") - milli(promised.iter().map(|other| other.mem).sum());
             let is_taken = |port: &u16| {
-                state.agent.is_port_taken(*port) || promised.iter().any(|other| other.ports.contains(port))
+                state.agent.used_resources.has_port(*port)
+                    || promised.iter().any(|other| other.ports.contains(port))
             };
             let (all_paths, home_needs) = &self.at_home;
             let needs = if demand.uses_host { *home_needs } else { [set.cpus, set.mem] };

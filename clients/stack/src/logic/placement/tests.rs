@@ -12,7 +12,7 @@ fn unreachable(host: &str) -> AgentState {
     AgentState { volumes: None, ..agent(host, 1024, &[]) }
 }
 
-/// The records as the agents of an older master give them.
+/// The records of these agents' volumes.
 fn records(agents: &[AgentState]) -> Records {
     let mut records = Records::default();
     for state in agents {
@@ -33,7 +33,7 @@ fn placed(agents: &[AgentState], pinned: Option<&str>, force: bool) -> String {
     placed_by(&records(agents), agents, pinned, force)
 }
 
-/// Places `/db` with two volumes. Returns its pin and the number of new volumes, or the error.
+/// Places `/db` with two volumes. Returns the host of its new volumes or else its pin, and their number; or the error.
 fn placed_by(records: &Records, agents: &[AgentState], pinned: Option<&str>, force: bool) -> String {
     let mut stack = stack(json!([{"id": "/db"}]));
     let volume = |path: &str| Volume {
@@ -62,7 +62,10 @@ fn placed_by(records: &Records, agents: &[AgentState], pinned: Option<&str>, for
     .volumes;
     match findings.errors.first() {
         Some(error) => error.message.clone(),
-        None => format!("{} +{}", stack.objects[0].definition.pinned_host().unwrap_or("-"), new.len()),
+        None => {
+            let host = new.first().map(|volume| volume.host.as_str());
+            format!("{} +{}", host.or(stack.objects[0].definition.pinned_host()).unwrap_or("-"), new.len())
+        }
     }
 }
 
@@ -77,7 +80,7 @@ fn new_volumes_go_to_the_agent_with_the_most_room() {
 
 #[test]
 fn no_volume_is_created_until_a_restored_cluster_has_scanned_its_target() {
-    for (held, expected) in [(&["/a"][..], "the volume /b may have backups"), (&["/a", "/b"][..], "a1 +0")] {
+    for (held, expected) in [(&["/a"][..], "the volume /b may have backups"), (&["/a", "/b"][..], "- +0")] {
         let agents = [agent("a1", 256, held)];
         let mut records = records(&agents);
         records.list.awaits_scan = true;
@@ -140,13 +143,13 @@ fn volume_on_an_unreachable_agent_is_not_recreated_empty() {
 #[test]
 fn recorded_volumes_need_no_pin_and_are_not_replaced_without_force() {
     let agents = [agent("a1", 256, &["/a", "/b"]), unreachable("a2")];
-    let mut records = Records { is_tracked: true, ..records(&agents[..1]) };
+    let mut records = records(&agents[..1]);
     for (deployed, expected) in [(None, "- +0"), (Some("a1"), "a1 +0"), (Some("former-name"), "- +0")] {
         assert_eq!(placed_by(&records, &agents, deployed, false), expected);
     }
     records.list.volumes[0].record.state = Presence::Missing;
     assert!(placed_by(&records, &agents, None, false).starts_with("the volume /a is missing on a1"));
-    assert_eq!(placed_by(&records, &agents, None, true), "- +1");
+    assert_eq!(placed_by(&records, &agents, None, true), "a1 +1");
 }
 
 fn on_host(

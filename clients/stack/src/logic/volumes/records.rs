@@ -7,7 +7,7 @@ use model::volumes::{MapContext, VolumeList, VolumeMap, VolumeRecord};
 #[derive(Debug, Default)]
 pub struct Records {
     pub list: VolumeList,
-    /// Whether they are from the master. An older one has no records, so its agents were asked.
+    /// False if they were not read, and under Mesos.
     pub is_tracked: bool,
 }
 
