@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 
+use plain_text::error_chain;
 use rustix::io::Errno;
 use rustix::mount::{FsOpenFlags, fsopen};
 
@@ -10,7 +11,6 @@ use crate::Controller;
 use crate::cgroups::{Error as CgroupError, Layout};
 use crate::kernel::linux::kernel_version;
 use crate::launch::Runtime;
-use crate::outcome::chain;
 use crate::spec::{Isolation, Network};
 
 /// Oldest supported kernel: 5.14 added `cgroup.kill`; pidfd, openat2 and mount_setattr are older.
@@ -222,7 +222,7 @@ fn missing_features(wanted: &Isolation) -> Vec<Missing> {
     }
     if let Err(error) = crate::init::image() {
         let remedy = "set the sysctl vm.memfd_noexec to 0 or 1";
-        missing.push(Missing::new("namespaces/pid (init)", chain(&error), remedy));
+        missing.push(Missing::new("namespaces/pid (init)", error_chain(&error), remedy));
     }
     missing
 }

@@ -1,6 +1,7 @@
 //! How a container exited: the record on disk and in reports. Its format is append-only, with every field named.
 use std::fmt;
 
+use plain_text::error_chain;
 use serde::{Deserialize, Serialize};
 
 /// The outcome that a keeper records for later callers.
@@ -143,7 +144,7 @@ impl Failure {
 
     /// A failure of the host, with its chain of errors.
     pub(crate) fn host(stage: Stage, what: impl fmt::Display, error: &dyn std::error::Error) -> Self {
-        Self::new(stage, FailureKind::Host, format!("{what}: {}", chain(error)))
+        Self::new(stage, FailureKind::Host, format!("{what}: {}", error_chain(error)))
     }
 }
 
@@ -157,21 +158,6 @@ impl<T, E: std::error::Error> OrFailure<T> for Result<T, E> {
     fn or_failure(self, stage: Stage, what: impl fmt::Display) -> Result<T, Failure> {
         self.map_err(|error| Failure::host(stage, what, &error))
     }
-}
-
-/// An error and its sources in one line, without repetitions.
-pub(crate) fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(error) = source {
-        let part = error.to_string();
-        if !text.ends_with(&part) {
-            text.push_str(": ");
-            text.push_str(&part);
-        }
-        source = error.source();
-    }
-    text
 }
 
 #[cfg(test)]

@@ -3,10 +3,12 @@ use std::io;
 use std::sync::PoisonError;
 use std::time::Duration;
 
+use plain_text::error_chain;
+
 use crate::launch::{KeeperHandle, Runtime};
 use crate::launch_request::FirstProcess;
 use crate::network::NetworkNamespace;
-use crate::outcome::{Failure, Stage, chain};
+use crate::outcome::{Failure, Stage};
 use crate::protocol::{Command, Report, VERSION_WITH_PAUSE, VERSION_WITH_RESIZE};
 use crate::setup::parents;
 use crate::spec::{ContainerId, ContainerSpec, Limits};
@@ -114,7 +116,7 @@ impl Runtime {
     pub(crate) fn find_parents(&self, spec: &ContainerSpec) -> Result<Vec<FirstProcess>, Failure> {
         let find = |id: &ContainerId| {
             self.first_process(id).map_err(|error| {
-                let why = chain(&error);
+                let why = error_chain(&error);
                 let message =
                     format!("the container {id}, whose network or IPC it should use, is not running: {why}");
                 Failure::refused(Stage::Prepare, message)

@@ -6,13 +6,14 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use plain_text::error_chain;
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 use rustix::process::{WaitOptions, wait};
 
 use crate::cgroups::Cgroups;
 use crate::config::ContainerDir;
-use crate::outcome::{ContainerOutcome, Failure, OrFailure, Stage, chain};
+use crate::outcome::{ContainerOutcome, Failure, OrFailure, Stage};
 
 /// How long removing a cgroup is tried.
 const CGROUP_REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -56,12 +57,12 @@ pub(crate) fn finish(
         && !cgroups.remove_empty()
     {
         if let Err(error) = cgroups.kill() {
-            errors.push(chain(&error));
+            errors.push(error_chain(&error));
         }
         match cgroups.remove(CGROUP_REMOVAL_TIMEOUT) {
             Ok(()) => reap_all(),
             // A process that hangs in the kernel may never exit, so there is no wait for it.
-            Err(error) => errors.push(chain(&error)),
+            Err(error) => errors.push(error_chain(&error)),
         }
     }
 

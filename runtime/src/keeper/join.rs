@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use backoff::Backoff;
+use plain_text::error_chain;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
 
 use super::exit_status::{exec_failed, exit_of, init_failed};
@@ -25,7 +26,7 @@ use crate::cgroups::{Cgroups, NestedCgroup};
 use crate::descriptors;
 use crate::init::{self, InitReport};
 use crate::kernel::linux;
-use crate::outcome::{Exit, Failure, FailureKind, OrFailure, Stage, chain};
+use crate::outcome::{Exit, Failure, FailureKind, OrFailure, Stage};
 use crate::protocol::JoinRequest;
 use crate::setup::{Function, Joiner, RunningContainer, Stdio};
 
@@ -162,7 +163,7 @@ impl JoinedCommand {
     /// Sends SIGKILL to the command and all of its descendants.
     pub(crate) fn kill(&self) {
         if let Err(error) = self.cgroup.kill() {
-            tracing::warn!(error = chain(&error), "failed to kill an exec process");
+            tracing::warn!(error = error_chain(&error), "failed to kill an exec process");
         }
     }
 
@@ -171,7 +172,7 @@ impl JoinedCommand {
     pub(crate) fn clean_up(&mut self) -> bool {
         self.cleanups = self.cleanups.saturating_add(1);
         self.cgroup.kill().and_then(|()| self.cgroup.remove()).unwrap_or_else(|error| {
-            tracing::warn!(error = chain(&error), "failed to remove the cgroup of an exec process");
+            tracing::warn!(error = error_chain(&error), "failed to remove the cgroup of an exec process");
             true
         })
     }

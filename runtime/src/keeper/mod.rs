@@ -19,6 +19,8 @@ use std::path::Path;
 use std::process::exit;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use plain_text::error_chain;
+
 use crate::cgroups::{Cgroups, Layout};
 use crate::config::ContainerDir;
 use crate::isolators::seccomp::Filter;
@@ -26,7 +28,7 @@ use crate::kernel::{linux, open_dir};
 use crate::launch_request::{self, LaunchRequest};
 use crate::liveness;
 use crate::network::{self, NetworkPlugin};
-use crate::outcome::{ContainerOutcome, Failure, OrFailure, Stage, chain};
+use crate::outcome::{ContainerOutcome, Failure, OrFailure, Stage};
 use crate::protocol::Report;
 use crate::setup::parents;
 use crate::spec::Capability;
@@ -166,7 +168,7 @@ fn make_cgroups(request: &LaunchRequest) -> Result<Cgroups, Failure> {
     if spec.survives_oom_kills
         && let Err(error) = cgroups.disable_group_kill()
     {
-        tracing::warn!(error = chain(&error), "an OOM kill will take the whole container");
+        tracing::warn!(error = error_chain(&error), "an OOM kill will take the whole container");
     }
     Ok(cgroups)
 }
@@ -197,7 +199,7 @@ fn supervise(
 /// Steps that are delayed until the container has started, so that a short command never waits for them.
 fn finish_setup(layout: &Layout, cgroups_root: &str) {
     if let Err(error) = layout.join_keepers_cgroup(cgroups_root) {
-        tracing::warn!(error = chain(&error), "the keeper failed to leave its caller's cgroup");
+        tracing::warn!(error = error_chain(&error), "the keeper failed to leave its caller's cgroup");
     }
     // If memory runs out, the kernel should kill the container rather than its keeper. Failure is ignored where
     // lowering the score is not allowed.

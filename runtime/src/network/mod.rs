@@ -11,13 +11,14 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::process::Command;
 
+use plain_text::error_chain;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::cgroups::Layout;
 use crate::kernel::linux;
 use crate::launch::Runtime;
-use crate::outcome::{Failure, FailureKind, Stage, chain};
+use crate::outcome::{Failure, FailureKind, Stage};
 use crate::spec::{AttachedNetwork, ContainerId, ContainerSpec, Network};
 use crate::zygote;
 
@@ -97,7 +98,7 @@ pub(crate) fn run_daemon(plugin: NetworkPlugin, daemon: &str) -> io::Result<()> 
     linux::close_all_but(3, &[])?;
     rustix::process::setsid()?;
     if let Err(error) = daemon.layout.join_keepers_cgroup(&daemon.cgroups_root) {
-        eprintln!("the daemon stays in the agent's cgroup: {}", chain(&error));
+        eprintln!("the daemon stays in the agent's cgroup: {}", error_chain(&error));
     }
     (plugin.run_daemon)(daemon.settings)
 }

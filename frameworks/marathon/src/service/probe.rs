@@ -10,7 +10,8 @@ use http::header::{CONTENT_TYPE, HOST, USER_AGENT};
 use http_body_util::{BodyExt as _, Empty};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use percent_encoding::utf8_percent_encode;
+use plain_text::ESCAPED_IN_URL;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -22,18 +23,6 @@ use crate::logic::CheckResponse;
 
 /// How much of a response's body is kept, in bytes.
 const MAX_BODY: usize = 16 << 10;
-/// Characters that strict servers refuse in a path or query.
-const ESCAPED: &AsciiSet = &CONTROLS
-    .add(b' ')
-    .add(b'"')
-    .add(b'<')
-    .add(b'>')
-    .add(b'\\')
-    .add(b'^')
-    .add(b'`')
-    .add(b'{')
-    .add(b'|')
-    .add(b'}');
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Scheme {
@@ -126,7 +115,7 @@ impl Probe {
 
 /// A check's path and query as they are sent: percent-encoded, and otherwise as they are configured.
 fn request_target(path: &str) -> String {
-    format!("/{}", utf8_percent_encode(path.strip_prefix('/').unwrap_or(path), ESCAPED))
+    format!("/{}", utf8_percent_encode(path.strip_prefix('/').unwrap_or(path), ESCAPED_IN_URL))
 }
 
 /// Marathon: certificates are not verified, since instances are reached by addresses that certificates don't contain.

@@ -9,6 +9,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("background", &[]),
     ("backoff", &[]),
     ("locking", &[]),
+    ("plain_text", &[]),
     ("x509", &[]),
     ("wire", &[]),
     ("images", &[]),
@@ -210,9 +211,10 @@ fn crates_depend_only_on_allowed_crates() {
         };
         let dependency = all(&package, "dependencies").filter(|dependency| dependency["kind"] != "dev");
         for dependency in dependency.map(|dependency| text(dependency, "name")) {
-            // Every crate may write files, spawn tasks, retry, lock and read certificates with these.
+            // Every crate may write files, spawn tasks, retry, lock, and read text and certificates with these.
             let is_restricted = allowed.contains_key(dependency)
-                && !["atomic_file", "background", "backoff", "locking", "x509"].contains(&dependency);
+                && !["atomic_file", "background", "backoff", "locking", "plain_text", "x509"]
+                    .contains(&dependency);
             if is_restricted && !is_allowed.contains(dependency) {
                 violations.push(format!("{name} uses {dependency}"));
             }

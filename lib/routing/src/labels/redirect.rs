@@ -5,7 +5,8 @@
 
 use std::sync::OnceLock;
 
-use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
+use percent_encoding::percent_encode;
+use plain_text::ESCAPED_IN_URL;
 use regex::bytes::{Captures, Regex, RegexBuilder};
 use regex_syntax::hir::literal::Extractor;
 use regex_syntax::hir::{Hir, HirKind, Look};
@@ -22,18 +23,6 @@ const MAX_GROUPS: usize = 32;
 const MAX_LOCATION: usize = 64 << 10;
 /// Memory of a pattern's lazy DFA on each thread.
 const DFA_BYTES: usize = 64 << 10;
-/// Go encodes these characters in front of a URL's query.
-const ENCODED: &AsciiSet = &CONTROLS
-    .add(b' ')
-    .add(b'"')
-    .add(b'<')
-    .add(b'>')
-    .add(b'\\')
-    .add(b'^')
-    .add(b'`')
-    .add(b'{')
-    .add(b'|')
-    .add(b'}');
 
 /// Redirects the requests whose URL matches a pattern.
 #[derive(Debug)]
@@ -145,7 +134,7 @@ impl Redirect {
 
         let query_start = location.iter().position(|byte| *byte == b'?').unwrap_or(location.len());
         let (address, query) = location.split_at(query_start);
-        Ok(Some(format!("{}{}", percent_encode(address, ENCODED), String::from_utf8_lossy(query))))
+        Ok(Some(format!("{}{}", percent_encode(address, ESCAPED_IN_URL), String::from_utf8_lossy(query))))
     }
 
     /// Appends the replacement. Go: `$$` is a dollar sign, and so is a `$` without a name. Unknown groups are empty.

@@ -4,7 +4,8 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use percent_encoding::utf8_percent_encode;
+use plain_text::ESCAPED_IN_URL;
 use url::{Host, Position, Url};
 
 use super::port::connect;
@@ -16,19 +17,6 @@ const MAX_REDIRECTS: usize = 50;
 const MAX_HEAD: u64 = 256 << 10;
 /// How long a server may continue to send its response. Servers log an error when the connection is closed earlier.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(250);
-
-/// Characters that strict servers refuse in a path or query.
-const ESCAPED: &AsciiSet = &CONTROLS
-    .add(b' ')
-    .add(b'"')
-    .add(b'<')
-    .add(b'>')
-    .add(b'\\')
-    .add(b'^')
-    .add(b'`')
-    .add(b'{')
-    .add(b'|')
-    .add(b'}');
 
 /// Server, protocol and path of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -125,7 +113,7 @@ impl Target {
     /// The path is sent as it is configured, without its fragment: servers may tell `/a/../b` from `/b`.
     pub(super) fn new(address: SocketAddr, tls: bool, path: &str) -> Target {
         let path = path.split('#').next().unwrap_or_default();
-        let path = utf8_percent_encode(path.strip_prefix('/').unwrap_or(path), ESCAPED);
+        let path = utf8_percent_encode(path.strip_prefix('/').unwrap_or(path), ESCAPED_IN_URL);
         Target { address, tls, path: format!("/{path}") }
     }
 
@@ -134,7 +122,7 @@ impl Target {
     fn follow(&self, location: &str) -> Option<Target> {
         let scheme = if self.tls { "https" } else { "http" };
         let base = Url::parse(&format!("{scheme}://localhost:{}{}", self.address.port(), self.path)).ok()?;
-        let url = base.join(&utf8_percent_encode(location, ESCAPED).to_string()).ok()?;
+        let url = base.join(&utf8_percent_encode(location, ESCAPED_IN_URL).to_string()).ok()?;
         let mut address = self.address;
         address.set_port(url.port_or_known_default()?);
         match url.host()? {

@@ -2,13 +2,15 @@
 use std::os::fd::AsFd;
 use std::time::Duration;
 
+use plain_text::error_chain;
+
 use super::EventLoop;
 use crate::cgroups::Statistics;
 use crate::init;
 use crate::keeper::unix_ms;
 use crate::kernel::linux;
 use crate::lifecycle::{Event, State};
-use crate::outcome::{Failure, OrFailure, Stage, chain};
+use crate::outcome::{Failure, OrFailure, Stage};
 use crate::protocol::{Command, Report};
 use crate::spec::{Controller, Limits};
 
@@ -92,7 +94,7 @@ impl EventLoop<'_> {
 
     fn usage(&mut self) -> Statistics {
         let mut usage = self.cgroups.statistics().unwrap_or_else(|error| {
-            tracing::warn!(error = chain(&error), "no statistics");
+            tracing::warn!(error = error_chain(&error), "no statistics");
             Statistics::default()
         });
         if let Some(counters) = &mut self.pressure {

@@ -5,8 +5,9 @@
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
+use plain_text::error_chain;
+
 use super::EventLoop;
-use crate::outcome::chain;
 
 /// The event comes before the kernel chooses its victim, and also when a parent cgroup is full. So the container's own
 /// counter is read this often, and for this long.
@@ -39,7 +40,9 @@ impl EventLoop<'_> {
 
         match self.cgroups.watch_oom_events() {
             Ok(events) => self.group_kill.events = events,
-            Err(error) => tracing::warn!(error = chain(&error), "an OOM kill will take only one process"),
+            Err(error) => {
+                tracing::warn!(error = error_chain(&error), "an OOM kill will take only one process");
+            }
         }
         // Checks once for an earlier kill.
         self.group_kill.checked_until = Some(Duration::ZERO);

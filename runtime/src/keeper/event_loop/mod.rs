@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::{Duration, Instant};
 
+use plain_text::error_chain;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Signal, WaitOptions, WaitStatus, pidfd_send_signal, wait};
 
@@ -22,9 +23,7 @@ use crate::descriptors;
 use crate::init::{self, InitReport};
 use crate::kernel::linux::{self, Child};
 use crate::lifecycle::{Effect, Event, Lifecycle, State};
-use crate::outcome::{
-    ContainerOutcome, Exit, ExitRecord, Failure, FailureKind, KillReason, Shortage, Stage, chain,
-};
+use crate::outcome::{ContainerOutcome, Exit, ExitRecord, Failure, FailureKind, KillReason, Shortage, Stage};
 use crate::protocol::Report;
 use crate::setup::RunningContainer;
 use crate::spec::{ContainerSpec, Controller, Limits};
@@ -363,7 +362,7 @@ impl<'a> EventLoop<'a> {
             return linux::send_signal(self.first.pidfd.as_fd(), self.stop_signal);
         }
         self.cgroups.terminate(self.stop_signal, init_pid.as_slice()).or_else(|error| {
-            tracing::warn!(error = chain(&error), "only the command's main process is signalled");
+            tracing::warn!(error = error_chain(&error), "only the command's main process is signalled");
             linux::send_signal(self.first.pidfd.as_fd(), self.stop_signal)
         })
     }
@@ -373,7 +372,7 @@ impl<'a> EventLoop<'a> {
     fn stop_remaining(&self, main_exit: Exit) {
         let signal = if matches!(main_exit, Exit::Signal(_)) { self.stop_signal } else { libc::SIGKILL };
         if let Err(error) = self.cgroups.terminate(signal, &[self.first.pid]) {
-            tracing::warn!(error = chain(&error), "the remaining processes could not be signalled");
+            tracing::warn!(error = error_chain(&error), "the remaining processes could not be signalled");
         }
     }
 
@@ -381,7 +380,7 @@ impl<'a> EventLoop<'a> {
     fn kill_all(&self) -> io::Result<()> {
         // PID 1 first: the kernel then kills its pid namespace, even if the cgroup can't be used.
         let init_killed = pidfd_send_signal(&self.first.pidfd, Signal::KILL);
-        self.cgroups.kill().map_err(|error| io::Error::other(chain(&error)))?;
+        self.cgroups.kill().map_err(|error| io::Error::other(error_chain(&error)))?;
         init_killed.or_else(|errno| if errno == rustix::io::Errno::SRCH { Ok(()) } else { Err(errno.into()) })
     }
 
@@ -489,7 +488,7 @@ impl<'a> EventLoop<'a> {
 
     fn count_pressure(&mut self) {
         self.pressure = self.cgroups.count_pressure().unwrap_or_else(|error| {
-            tracing::warn!(error = chain(&error), "memory pressure is not counted");
+            tracing::warn!(error = error_chain(&error), "memory pressure is not counted");
             None
         });
     }
@@ -514,7 +513,7 @@ impl<'a> EventLoop<'a> {
         }
 
         let oom_kills = self.cgroups.oom_kills().unwrap_or_else(|error| {
-            tracing::warn!(error = chain(&error), "can't determine whether an OOM kill occurred");
+            tracing::warn!(error = error_chain(&error), "can't determine whether an OOM kill occurred");
             0
         });
         let (started_at_ms, started) = self.started_at;

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use plain_text::error_chain;
+
 use super::EventLoop;
 use crate::lifecycle::State;
-use crate::outcome::{Failure, OrFailure, Stage, chain};
+use crate::outcome::{Failure, OrFailure, Stage};
 
 /// How long processes that wait for a disk may delay the freeze.
 const FREEZE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -39,7 +41,7 @@ impl EventLoop<'_> {
         let Some(pause) = self.pause.take() else { return false };
         self.time_paused += self.begin.elapsed().saturating_sub(pause.since);
         if let Err(error) = self.cgroups.thaw() {
-            tracing::error!(error = chain(&error), "can't thaw the container");
+            tracing::error!(error = error_chain(&error), "can't thaw the container");
         }
         true
     }

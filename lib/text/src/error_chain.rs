@@ -3,11 +3,6 @@
 use std::error::Error;
 
 /// Formats an error with all its sources on one line. A source that the text already ends with isn't repeated.
-///
-/// ```
-/// let error: Result<u16, _> = "x".parse();
-/// assert_eq!(model::error_chain(&error.unwrap_err()), "invalid digit found in string");
-/// ```
 pub fn error_chain(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
@@ -20,4 +15,19 @@ pub fn error_chain(error: &dyn Error) -> String {
         source = error.source();
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug, thiserror::Error)]
+    #[error("{0}")]
+    struct Failure(&'static str, #[source] Option<Box<Failure>>);
+
+    #[test]
+    fn each_cause_appears_once() {
+        let cause = Failure("no disk: full", Some(Failure("full", None).into()));
+        assert_eq!(error_chain(&Failure("not saved", Some(cause.into()))), "not saved: no disk: full");
+    }
 }
