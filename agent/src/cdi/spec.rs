@@ -79,18 +79,18 @@ pub(super) enum HookAction<'a> {
 
 impl Spec {
     pub(super) fn read(file: &Path) -> io::Result<Spec> {
-        let mut text = String::new();
-        if File::open(file)?.take(MAX_BYTES + 1).read_to_string(&mut text)? as u64 > MAX_BYTES {
+        let mut bytes = Vec::new();
+        if File::open(file)?.take(MAX_BYTES + 1).read_to_end(&mut bytes)? as u64 > MAX_BYTES {
             return Err(io::Error::other(format!("it is larger than {} MB", MAX_BYTES >> 20)));
         }
-        // Skip a byte order mark.
-        let text = text.trim_start_matches('\u{feff}');
+
+        let text = plain_text::decode(&bytes)?;
         let spec: Spec = if file.extension().is_some_and(|extension| extension == "json") {
-            serde_json::from_str(text)?
+            serde_json::from_str(&text)?
         } else {
             // The other lines of a YAML error only quote the file.
             let first_line = |text: String| text.lines().next().unwrap_or_default().to_owned();
-            serde_saphyr::from_str(text).map_err(|error| io::Error::other(first_line(error.to_string())))?
+            serde_saphyr::from_str(&text).map_err(|error| io::Error::other(first_line(error.to_string())))?
         };
         Ok(Spec { file: file.to_owned(), ..spec })
     }

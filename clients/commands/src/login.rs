@@ -85,9 +85,8 @@ fn log_in_at_servers(flags: &Flags, login_flags: &LoginFlags, servers: Vec<Serve
     };
     let ca_file = login_flags.tls.ssl_ca_file.path().ok_or_else(missing)?;
     if let Some(file) = login_flags.token_file.path() {
-        let jwt = authority::files::read(&file).map_err(failed)?;
-        // Removes a byte order mark.
-        let jwt = jwt.trim_start_matches('\u{feff}').trim().to_owned();
+        let jwt = plain_text::read(&file).with_context(|| format!("failed to read {}", file.display()));
+        let jwt = jwt.map_err(failed)?.trim().to_owned();
         let token = CiToken { servers, fingerprint: first_fingerprint(&ca_file)?, jwt };
         return contexts::log_in_program(flags, &token);
     }

@@ -3,6 +3,8 @@
 use std::io::Read;
 use std::path::{Component, Path, PathBuf};
 
+use plain_text::NotText;
+
 use crate::{Location, Problem};
 
 /// Limit of the size of a definition or env file, in bytes.
@@ -46,43 +48,11 @@ pub fn read(path: &Path) -> Result<Vec<u8>, Problem> {
     Err(Location::default().problem(format!("failed to read {}: {cause}", path.display())))
 }
 
-/// Decodes UTF-8 or UTF-16, drops a byte order mark, and turns all line endings into LF.
+/// Decodes a file, and turns all line endings into LF, since a value may have several lines.
 pub(crate) fn decode(file: &Location, bytes: &[u8]) -> Result<String, Problem> {
-    // UTF-16 is recognized by its byte order mark, or by the zero byte in an initial ASCII character.
-    let text = match bytes {
-        [0xFF, 0xFE, ..] | [1..=0xFF, 0, ..] => utf16(bytes, u16::from_le_bytes),
-        [0xFE, 0xFF, ..] | [0, 1..=0xFF, ..] => utf16(bytes, u16::from_be_bytes),
-        _ => utf8(bytes),
-    };
-    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
-    match text.find('\0') {
-        Some(nul_offset) => {
-            let line = 1 + text[..nul_offset].matches('\n').count();
-            Err(file.with_line(line).problem("the text is not valid UTF-8 or UTF-16; save the file as UTF-8"))
-        }
-        None => Ok(text),
-    }
-}
-
-/// Invalid input becomes NUL, which [`decode`] refuses.
-fn utf16(bytes: &[u8], to_code_unit: fn([u8; 2]) -> u16) -> String {
-    let units = bytes.chunks(2).map(|pair| pair.try_into().map_or(0, to_code_unit));
-    char::decode_utf16(units).map(|decoded| decoded.unwrap_or('\0')).collect()
-}
-
-/// An invalid line becomes NUL, unless it is a comment: those are often in a legacy encoding.
-fn utf8(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for line in bytes.split_inclusive(|byte| *byte == b'\n') {
-        match str::from_utf8(line) {
-            Ok(line) => text.push_str(line),
-            Err(_) if line.trim_ascii_start().starts_with(b"#") => {
-                text.push_str(&String::from_utf8_lossy(line));
-            }
-            Err(_) => text.push('\0'),
-        }
-    }
-    text
+    let text =
+        plain_text::decode(bytes).map_err(|error| file.with_line(error.line).problem(NotText::MESSAGE))?;
+    Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
 /// Resolves `.` and `..` without looking at the file system, as Compose does.

@@ -38,7 +38,7 @@ struct AuthEntry {
 
 impl ConfigJson {
     pub(super) fn parse(text: &str) -> Result<Self, DockerConfigError> {
-        let text = text.trim_start_matches('\u{feff}').trim();
+        let text = text.trim();
         let text = if text.is_empty() { "null" } else { text };
         let file: Option<File> =
             serde_json::from_str(text).map_err(|e| DockerConfigError::Parse { line: e.line() })?;

@@ -2,14 +2,13 @@
 
 use super::format::Signature;
 use super::key::PublicKey;
-use super::policy::decode;
 use super::rules::Rules;
 use crate::digest::Digest;
 use crate::reference::ImageName;
 
 /// Reads the bytes as a policy and as a key file. The prefix that is found for an image must be one of its name.
 pub fn policy(bytes: &[u8]) {
-    let text = decode(bytes);
+    let Ok(text) = plain_text::decode(bytes) else { return };
     let _ = PublicKey::parse_all(&text);
     let Ok(rules) = Rules::parse(&text) else { return };
     for name in ["busybox", "registry.example/shop/web:v2", "[::1]:5000/a/b", "oci:/srv/image"] {

@@ -133,18 +133,7 @@ fn read_text(path: &Path) -> Result<String, PolicyError> {
         if File::open(path)?.take(MAX_FILE_SIZE + 1).read_to_end(&mut bytes)? as u64 > MAX_FILE_SIZE {
             return Err(io::Error::other("it is larger than 1 MiB"));
         }
-        Ok(decode(&bytes))
+        Ok(plain_text::decode(&bytes)?)
     };
     read().map_err(|cause| PolicyError::Read { path: path.to_owned(), cause })
-}
-
-/// Decodes UTF-8, or UTF-16 with a byte order mark as PowerShell writes it.
-pub(super) fn decode(bytes: &[u8]) -> String {
-    let to_code_unit: fn([u8; 2]) -> u16 = match bytes {
-        [0xFF, 0xFE, ..] => u16::from_le_bytes,
-        [0xFE, 0xFF, ..] => u16::from_be_bytes,
-        _ => return String::from_utf8_lossy(bytes).trim_start_matches('\u{feff}').to_owned(),
-    };
-    let units: Vec<u16> = bytes[2..].as_chunks::<2>().0.iter().copied().map(to_code_unit).collect();
-    String::from_utf16_lossy(&units)
 }

@@ -1,4 +1,4 @@
-//! Parses JSON bodies and files leniently: several encodings are accepted, and errors name a probable cause.
+//! Parses JSON bodies and files. Errors name a probable cause.
 
 use serde_json::{Deserializer, Value};
 
@@ -7,13 +7,15 @@ use serde_json::{Deserializer, Value};
 pub enum SyntaxError {
     #[error("the body is empty")]
     Empty,
+    #[error(transparent)]
+    Encoding(#[from] plain_text::NotText),
     #[error("line {line}, column {column}: {cause}")]
     At { line: usize, column: usize, cause: String },
 }
 
 /// Reads the first JSON value of a body, in UTF-8 or UTF-16. The error has the position and a probable cause.
 pub fn read_body(bytes: &[u8]) -> Result<Value, SyntaxError> {
-    let text = decode_text(bytes)?;
+    let text = plain_text::decode(bytes)?;
     if text.trim().is_empty() {
         return Err(SyntaxError::Empty);
     }
@@ -32,53 +34,9 @@ pub fn read_body(bytes: &[u8]) -> Result<Value, SyntaxError> {
 
 /// Reads all JSON values of a file, one after another, in UTF-8 or UTF-16. Errors are those of [`read_body`].
 pub fn read_values(bytes: &[u8]) -> Result<Vec<Value>, SyntaxError> {
-    let text = decode_text(bytes)?;
+    let text = plain_text::decode(bytes)?;
     let values = Deserializer::from_str(&text).into_iter::<Value>();
     values.collect::<Result<_, _>>().map_err(|error| explain(&text, &error))
-}
-
-/// Decodes UTF-8 or UTF-16, and drops a byte order mark.
-pub fn decode_text(bytes: &[u8]) -> Result<String, SyntaxError> {
-    match bytes {
-        [0xFF, 0xFE, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xFE, 0xFF, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        // UTF-16 without a byte order mark: JSON begins with an ASCII character, so one of the first two bytes is zero.
-        [first, 0, ..] if *first != 0 => utf16(bytes, u16::from_le_bytes),
-        [0, second, ..] if *second != 0 => utf16(bytes, u16::from_be_bytes),
-        [0xEF, 0xBB, 0xBF, rest @ ..] => utf8(rest),
-        _ => utf8(bytes),
-    }
-}
-
-fn utf16(bytes: &[u8], read: fn([u8; 2]) -> u16) -> Result<String, SyntaxError> {
-    let units = bytes.chunks(2).map(|pair| read([pair[0], *pair.get(1).unwrap_or(&0)]));
-    let mut text = String::with_capacity(bytes.len() / 2);
-    for character in char::decode_utf16(units) {
-        let broken = |_| error_after(&text, "the text is not valid UTF-16".to_owned());
-        let character = character.map_err(broken)?;
-        text.push(character);
-    }
-    Ok(text)
-}
-
-fn utf8(bytes: &[u8]) -> Result<String, SyntaxError> {
-    let text = String::from_utf8(bytes.to_vec());
-    text.map_err(|error| {
-        let at = error.utf8_error().valid_up_to();
-        let valid_part = String::from_utf8_lossy(&bytes[..at]);
-        let byte = bytes[at];
-        let cause = format!(
-            "the byte 0x{byte:02X} is not valid UTF-8. In Latin-1 it would be '{}': save the file as UTF-8",
-            char::from(byte)
-        );
-        error_after(&valid_part, cause)
-    })
-}
-
-/// An error at the position after the end of `text`.
-fn error_after(text: &str, cause: String) -> SyntaxError {
-    let last_line = text.rsplit('\n').next().unwrap_or_default();
-    SyntaxError::At { line: text.matches('\n').count() + 1, column: last_line.chars().count() + 1, cause }
 }
 
 /// The position of a syntax error, and its most likely cause.
@@ -186,7 +144,6 @@ mod tests {
         for (name, bytes) in [
             ("UTF-8", text.as_bytes().to_vec()),
             ("a byte order mark", ["\u{feff}".as_bytes(), text.as_bytes()].concat()),
-            ("UTF-16", little.clone()),
             ("UTF-16 with a mark", [&[0xFF, 0xFE][..], &little].concat()),
             ("UTF-16 with the other mark", [&[0xFE, 0xFF][..], &big].concat()),
             ("a second object", [text.as_bytes(), b"{\"id\": \"/other\"}"].concat()),
@@ -204,10 +161,7 @@ mod tests {
         };
         check(b"", "empty");
         check(b" \n", "empty");
-        check(
-            b"{\n \"cmd\": \"caf\xe9\" }",
-            "line 2, column 13: the byte 0xE9 is not valid UTF-8. In Latin-1 it would be '\u{e9}'",
-        );
+        check(b"{\n \"cmd\": \"caf\xe9\" }", "line 2: the text is not valid UTF-8; save the file as UTF-8");
         check(b"{\n  \"a\": 1,\n  // \"b\": 2\n}", "line 3, column 3: JSON has no comments");
         check(b"{ \"a\": 1, # b\n}", "no comments");
         check(b"{ \"a\": {{a}} }", "placeholder");
@@ -229,6 +183,6 @@ mod tests {
         check(b"{ a: 1 }", "must be in double quotes");
         check(b"{ \"a\": 1e999 }", "a number is too large");
         check("[".repeat(1000).as_bytes(), "nested too deeply");
-        check(b"\xff\xfe{\0\n\0\x00\xd8a\0", "line 2, column 1: the text is not valid UTF-16");
+        check(b"{\0}\0", "line 1: the text is not valid UTF-8");
     }
 }

@@ -29,7 +29,7 @@ pub mod secret_users;
 pub mod stored_logs;
 pub mod subnets;
 
-pub use body::{SyntaxError, decode_text, read_body, read_values};
+pub use body::{SyntaxError, read_body, read_values};
 pub use count::Count;
 pub use error::{ErrorBody, ErrorCode, ErrorDetail};
 pub use ids::{BadId, DeploymentId, InstanceId, PathId, ReservationId, Uuid, Version};

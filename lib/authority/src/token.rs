@@ -153,11 +153,10 @@ impl JoinToken {
 pub fn read_text(text: &str) -> Result<String, ClusterError> {
     let Some(path) = text.strip_prefix("file://") else { return Ok(text.to_owned()) };
     let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(MAX_LENGTH).read_to_end(&mut bytes));
-    read.map_err(|source| ClusterError::TokenFile { path: path.into(), source })?;
-    // Tokens are ASCII, so this also decodes UTF-16, which Windows PowerShell writes.
-    bytes.retain(|byte| byte.is_ascii() && *byte != 0);
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    File::open(path)
+        .and_then(|file| file.take(MAX_LENGTH).read_to_end(&mut bytes))
+        .and_then(|_| Ok(plain_text::decode(&bytes)?))
+        .map_err(|source| ClusterError::TokenFile { path: path.into(), source })
 }
 
 /// Removes copy-and-paste artifacts: whitespace, quotes and a byte order mark.

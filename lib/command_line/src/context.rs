@@ -79,7 +79,7 @@ fn expiry_in_file(path: &Path) -> Option<Expiry> {
     if !metadata.is_file() || metadata.len() > MAX_TOKEN_FILE {
         return None;
     }
-    Expiry::of(std::fs::read_to_string(path).ok()?.trim(), false)
+    Expiry::of(plain_text::read(path).ok()?.trim(), false)
 }
 
 /// The address of a server, from a flag or a variable.

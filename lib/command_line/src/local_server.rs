@@ -9,12 +9,12 @@ use http_client::HttpClient;
 
 use crate::connection::{ConnectionFlags, MasterFlag};
 use crate::context::bypassing_address;
-use crate::flags::{Flags, clean};
+use crate::flags::Flags;
 
 /// The work directory of the server on this host: the one that `--install` has stored, or the default.
 pub fn server_dir() -> PathBuf {
-    let installed = std::fs::read_to_string("/etc/tepui/server/work_dir");
-    installed.as_deref().map_or(SERVER_DIR, clean).into()
+    let installed = plain_text::read("/etc/tepui/server/work_dir");
+    installed.as_deref().map_or(SERVER_DIR, str::trim).into()
 }
 
 /// A master of this host's cluster, and a client that authenticates as the server on this host.

@@ -7,7 +7,7 @@ use std::path::Path;
 use ring::hmac;
 use serde::Deserialize;
 
-use crate::file::{BadFile, read_secret};
+use crate::file::{BadFile, read_secret_text};
 
 /// A principal and its secret.
 #[derive(Clone, PartialEq, Eq, Deserialize)]
@@ -140,10 +140,8 @@ fn read_text<T>(
     path: &Path,
     parse: impl FnOnce(&str) -> Result<T, String>,
 ) -> Result<T, SecretError> {
-    let bad_content = |why| BadFile::content(flag, path, why);
-    let bytes = read_secret(flag, path, "a file of principals and secrets")?;
-    let text = std::str::from_utf8(&bytes).map_err(|_| bad_content("expected UTF-8 text".to_owned()))?;
-    Ok(parse(text).map_err(bad_content)?)
+    let text = read_secret_text(flag, path, "a file of principals and secrets")?;
+    Ok(parse(&text).map_err(|why| BadFile::content(flag, path, why))?)
 }
 
 /// Reads a file with a list of credentials.

@@ -68,3 +68,8 @@ pub(crate) fn read_secret(flag: &'static str, path: &Path, expected: &str) -> Re
     }
     Ok(bytes)
 }
+
+/// Like [`read_secret`], for a file of text.
+pub(crate) fn read_secret_text(flag: &'static str, path: &Path, expected: &str) -> Result<String, BadFile> {
+    plain_text::decode(&read_secret(flag, path, expected)?).map_err(|why| BadFile::content(flag, path, why))
+}

@@ -1,8 +1,5 @@
 //! Endpoints that an operator has disabled with `--firewall_rules`.
 
-use std::fs;
-use std::path::Path;
-
 use serde::Deserialize;
 use wire::InvalidInput;
 
@@ -44,7 +41,7 @@ impl Firewall {
     /// Reads the value of the flag. Mesos: JSON, or the path of a file with it.
     pub fn of_flag(value: &str) -> Result<Firewall, InvalidInput> {
         if value.starts_with('/') {
-            let text = fs::read_to_string(Path::new(value)).map_err(|why| format!("can't be read: {why}"))?;
+            let text = plain_text::read(value).map_err(|why| format!("can't be read: {why}"))?;
             return Firewall::parse(&text);
         }
         Firewall::parse(value)
@@ -72,7 +69,8 @@ mod tests {
         assert_eq!(rules.refuses("/slaves", |_| false), None);
         assert_eq!(Firewall::parse("{}").unwrap(), Firewall::default());
         let file = tempfile::NamedTempFile::new().unwrap();
-        fs::write(file.path(), r#"{"disabled_endpoints": {"paths": ["/files/browse", "/state"]}}"#).unwrap();
+        std::fs::write(file.path(), r#"{"disabled_endpoints": {"paths": ["/files/browse", "/state"]}}"#)
+            .unwrap();
         assert_eq!(Firewall::of_flag(file.path().to_str().unwrap()).unwrap(), rules);
     }
 

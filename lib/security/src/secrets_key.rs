@@ -81,6 +81,7 @@ impl SecretsKeys {
         Ok(SecretsKeys(keys.iter().map(|key| derive(key.as_bytes())).collect()))
     }
 
+    /// Reads a key file. Not with `plain_text`, which refuses a NUL: it may be part of the key of stored secrets.
     pub fn read(path: &Path) -> Result<SecretsKeys, SecretError> {
         let text = String::from_utf8(read_secret(FLAG, path, "a file with a key")?);
         let text = text.map_err(|_| "expected text in UTF-8, as `openssl rand -hex 32` prints it".to_owned());
@@ -170,6 +171,14 @@ mod tests {
         assert!(
             ![digest(NEW, "/a", "1"), digest(OLD, "/b", "1"), digest(OLD, "/a", "2")].contains(&original)
         );
+    }
+
+    #[test]
+    fn a_nul_in_a_key_file_is_part_of_the_key() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let key = "k\0".repeat(KEY_LENGTH);
+        std::fs::write(&file, format!("\u{feff}{key}\n")).unwrap();
+        assert_eq!(SecretsKeys::read(file.path()).unwrap().ids(), derive(key.as_bytes()).id);
     }
 
     #[test]

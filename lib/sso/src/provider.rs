@@ -343,12 +343,11 @@ async fn send<T: DeserializeOwned>(request: RequestBuilder) -> Result<T, Provide
     }
 }
 
-/// Reads a text file without its byte order mark and the white space around it.
+/// Reads a text file without the white space around it.
 fn read_text(flag: &str, path: &Path) -> Result<String, BadFlag> {
     let refused = |why: &str| invalid_flag(flag, &path.to_string_lossy(), why);
-    let text =
-        std::fs::read_to_string(path).map_err(|why| refused(&format!("can't be read as UTF-8: {why}")))?;
-    match text.trim_start_matches('\u{feff}').trim() {
+    let text = plain_text::read(path).map_err(|why| refused(&format!("can't be read: {why}")))?;
+    match text.trim() {
         "" => Err(refused("the file is empty")),
         text => Ok(text.to_owned()),
     }

@@ -47,7 +47,7 @@ fn read(path: &Path) -> Result<Whitelist, String> {
         return Err(format!("is larger than {} MiB", MAX_BYTES >> 20));
     }
 
-    let text = ::api::decode_text(&bytes).map_err(|why| why.to_string())?;
+    let text = plain_text::decode(&bytes).map_err(|why| why.to_string())?;
     Ok(Whitelist::of(text.split(['\n', '\r'])))
 }
 

@@ -101,14 +101,12 @@ fn read_file(path: &Path) -> Result<NetworkConfig, String> {
 
 /// Parses a list of plugins, or the configuration of a single one. `path` is only recorded.
 fn parse(path: &Path, content: &[u8]) -> Result<NetworkConfig, String> {
-    let text = str::from_utf8(content).map_err(|_| "its text is not in UTF-8; save it again as UTF-8")?;
-    // Skip a byte order mark.
-    let text = text.trim_start_matches('\u{feff}');
+    let text = plain_text::decode(content).map_err(|why| why.to_string())?;
     if text.trim().is_empty() {
         return Err("it is empty".to_owned());
     }
 
-    let mut network: Value = serde_json::from_str(text).map_err(|error| explain(text, &error))?;
+    let mut network: Value = serde_json::from_str(&text).map_err(|error| explain(&text, &error))?;
     let name = network["name"].as_str().unwrap_or_default().to_owned();
     if name.is_empty() {
         return Err("it has no `name`".to_owned());

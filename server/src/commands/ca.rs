@@ -1,6 +1,6 @@
 //! `tepui ca`: runs the cluster's certificate authority. Its subcommands let hosts join, list them and remove them.
 
-use std::io::{self, IsTerminal as _, Read as _};
+use std::io::{self, IsTerminal as _};
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -13,6 +13,7 @@ use cluster::standalone::{Authority, Config, Server};
 use command_line::connection::JsonFlag;
 use command_line::flags::{FlagSet, Flags, all_values};
 use command_line::group::{self, Member};
+use command_line::input::read_up_to;
 use command_line::invocation::{CommandResult, Invocation, block_on, failed, usage};
 use command_line::logging::Level;
 use command_line::print::{self, TextTable, utc};
@@ -224,13 +225,13 @@ fn join(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 }
 
 fn read_token() -> io::Result<String> {
-    let mut text = String::new();
-    if io::stdin().is_terminal() {
-        print::note("Paste the token:");
-        io::stdin().read_line(&mut text)?;
-    } else {
-        io::stdin().take(MAX_TOKEN).read_to_string(&mut text)?;
+    if !io::stdin().is_terminal() {
+        return Ok(plain_text::decode(&read_up_to("-", MAX_TOKEN)?)?);
     }
+
+    print::note("Paste the token:");
+    let mut text = String::new();
+    io::stdin().read_line(&mut text)?;
     Ok(text)
 }
 

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, anyhow};
 use clap::{Arg, ArgMatches, Command};
-use command_line::flags::{FlagSet, Flags, clean};
+use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandError, CommandResult, Invocation, block_on, failed, usage};
 use command_line::logging::Level;
 use command_line::{connection, print};
@@ -99,7 +99,7 @@ fn registry_location(flags: &Flags) -> Result<RegistryLocation, CommandError> {
 
 /// Reads the registry's JSON from `file`, or from standard input if there is none.
 fn read(file: Option<PathBuf>) -> anyhow::Result<String> {
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     let (source, name): (Box<dyn std::io::Read>, String) = match file {
         None => (Box::new(std::io::stdin()), "standard input".to_owned()),
         Some(path) => {
@@ -109,10 +109,11 @@ fn read(file: Option<PathBuf>) -> anyhow::Result<String> {
         }
     };
     // One byte more than the limit shows whether the input exceeds it.
-    let length = source.take(MAX_TEXT + 1).read_to_string(&mut text);
+    let length = source.take(MAX_TEXT + 1).read_to_end(&mut bytes);
     let length = length.with_context(|| format!("can't read {name}"))?;
     if length as u64 > MAX_TEXT {
         return Err(anyhow!("{name} exceeds the registry size limit of {MAX_TEXT} bytes"));
     }
-    Ok(clean(&text).to_owned())
+    let text = plain_text::decode(&bytes).with_context(|| format!("can't read {name}"))?;
+    Ok(text.trim().to_owned())
 }

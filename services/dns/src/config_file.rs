@@ -52,13 +52,11 @@ fn read(path: &Path) -> Result<String, String> {
     if length > MAX_SIZE {
         return Err("this is not a Mesos-DNS configuration: it is longer than 1 MB".to_owned());
     }
-    fs::read_to_string(path).map_err(|error| format!("can't be read: {error}"))
+    plain_text::read(path).map_err(|error| format!("can't be read: {error}"))
 }
 
 /// Converts a configuration file to flags with their values.
 fn flags_in(text: &str) -> Result<Vec<(&'static str, String)>, String> {
-    // Some editors write a byte order mark at the beginning.
-    let text = text.trim_start_matches('\u{feff}');
     let entries: Map<String, Value> =
         serde_json::from_str(text).map_err(|why| format!("invalid JSON: {why}"))?;
     let mut flags = Vec::new();
@@ -149,7 +147,7 @@ mod tests {
 
     #[test]
     fn config_file_keys_map_to_flags() {
-        let text = "\u{feff}{\r\n\"zk\": \"zk://127.0.0.1:2181/mesos\", \"masters\": [\"10.0.0.1:5050\", \"10.0.0.2:5050\"],
+        let text = "{\r\n\"zk\": \"zk://127.0.0.1:2181/mesos\", \"masters\": [\"10.0.0.1:5050\", \"10.0.0.2:5050\"],
             \"REFRESHSECONDS\": 30, \"SOAMname\": \"ns1.mesos\", \"IPSources\": [\"host\"], \"dnson\": true, \"port\": \"8053\",
             \"zoneResolvers\": {\"weave\": [\"172.17.0.1\"], \"consul\": [\"127.0.0.1:8600\", \"10.0.0.3\"]},
             \"ns\": \"ns1\", \"stateTimeoutSeconds\": 300, \"EnforceRFC952\": false, \"resolvers\": [], \"timeout\": null}";

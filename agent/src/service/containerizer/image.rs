@@ -122,7 +122,7 @@ fn config_of(secret: &v1::Secret) -> Result<String, String> {
     let value = if is_reference { None } else { secret.value.as_ref() };
     let value = value
         .ok_or("The image's config refers to a secret, which only the master resolves, when it launches a task; give it by value")?;
-    String::from_utf8(value.data.to_vec()).map_err(|_| "The image's config is not valid UTF-8".to_owned())
+    plain_text::decode(&value.data).map_err(|why| format!("The image's config: {why}"))
 }
 
 #[cfg(test)]

@@ -104,8 +104,8 @@ async fn pull(
 ) -> Result<Option<Resolution>, LaunchFailure> {
     let PullImage { image: name, force, config, path, resolve_only, prefer_stored, .. } = request;
     let confinement = policy.confinement(&[Path::parse(&path).map_err(invalid)?], None).map_err(failed)?;
-    let secret = config.map(|value| String::from_utf8(value.data.to_vec())).transpose();
-    let secret = secret.map_err(|_| invalid("The image's config is not valid UTF-8"))?;
+    let secret = config.map(|value| plain_text::decode(&value.data)).transpose();
+    let secret = secret.map_err(|why| invalid(format!("The image's config: {why}")))?;
     let fence = fence::of(&steps.network, &confinement).await?;
     let wanted_image = WantedImage { name: name.clone(), force, secret, fetched: None };
 

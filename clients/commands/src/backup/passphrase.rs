@@ -23,8 +23,10 @@ model::flags! {
 pub enum PassphraseError {
     #[error("failed to read the passphrase: {0}")]
     Read(#[from] io::Error),
-    #[error("the passphrase must be one line of UTF-8 text with at most {MAX_BYTES} bytes")]
+    #[error("the passphrase must be one line of at most {MAX_BYTES} bytes")]
     Invalid,
+    #[error(transparent)]
+    Encoding(#[from] plain_text::NotText),
     #[error(
         "the passphrase needs at least {MIN_LENGTH} characters, since it protects all keys of the cluster"
     )]
@@ -44,8 +46,13 @@ pub struct Passphrase(String);
 impl Passphrase {
     /// Removes a BOM, blanks and quotes, so that a passphrase is the same however it was typed or copied.
     pub fn parse(bytes: &[u8], purpose: Purpose) -> Result<Passphrase, PassphraseError> {
-        let text = unquoted(clean(str::from_utf8(bytes).map_err(|_| PassphraseError::Invalid)?));
-        if bytes.len() > MAX_BYTES.into() || text.is_empty() || text.contains(['\n', '\0']) {
+        if bytes.len() > MAX_BYTES.into() {
+            return Err(PassphraseError::Invalid);
+        }
+
+        let text = plain_text::decode(bytes)?;
+        let text = unquoted(clean(&text));
+        if text.is_empty() || text.contains('\n') {
             return Err(PassphraseError::Invalid);
         }
         if purpose == Purpose::Encrypt && text.chars().count() < MIN_LENGTH {

@@ -113,8 +113,8 @@ impl OldCluster {
 /// Reads a DC/OS token, and returns it as the `Authorization` value that Admin Router expects.
 fn read_token(path: &str) -> anyhow::Result<String> {
     let bytes = read_up_to(path, MAX_TOKEN_BYTES).with_context(|| format!("--old_token_file={path}"))?;
-    let text = String::from_utf8_lossy(&bytes);
-    let token = text.trim_start_matches('\u{feff}').trim();
+    let text = plain_text::decode(&bytes).with_context(|| format!("--old_token_file={path}"))?;
+    let token = text.trim();
     let is_token = !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
     ensure!(is_token, "--old_token_file={path}: expected one token in ASCII");
     Ok(format!("token={token}"))

@@ -1,10 +1,8 @@
 //! Options of `docker run` that `mesos-execute` doesn't have. Options without an equivalent are refused with an
 //! alternative.
 
-use std::path::Path;
-
 use clap::{Arg, ArgMatches};
-use command_line::flags::{all_values, clean, repeatable};
+use command_line::flags::{all_values, repeatable};
 use command_line::invocation::{CommandError, usage};
 use model::docker::{DeviceOption, Parameters};
 use model::flags::invalid_flag;
@@ -165,10 +163,8 @@ pub fn env_files<'a>(paths: impl Iterator<Item = &'a str>) -> Result<Vec<(String
     let mut variables = Vec::new();
     for path in paths {
         let invalid = |why: &str| CommandError::from(invalid_flag("env_file", path, why));
-        let bytes =
-            std::fs::read(Path::new(path)).map_err(|error| invalid(&format!("can't be read: {error}")))?;
-        let text = String::from_utf8(bytes).map_err(|_| invalid("the file is not UTF-8"))?;
-        for (number, line) in (1..).zip(clean(&text).lines()) {
+        let text = plain_text::read(path).map_err(|error| invalid(&format!("can't be read: {error}")))?;
+        for (number, line) in (1..).zip(text.trim_end().lines()) {
             let line = line.trim_start();
             if line.is_empty() || line.starts_with('#') {
                 continue;

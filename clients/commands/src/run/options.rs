@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::ArgMatches;
 use command_line::connection::{self, Connection};
-use command_line::flags::{Flags, all_values, clean};
+use command_line::flags::{Flags, all_values};
 use command_line::invocation::{CommandError, failed, usage};
 use coordination::MasterLocator;
 use model::flags::{Json, invalid_flag};
@@ -417,10 +417,10 @@ fn add_memory_limit(limits: &mut Vec<(String, f64)>) -> bool {
 pub fn environment(texts: &[String]) -> Result<Vec<(String, String)>, CommandError> {
     let mut variables = Vec::new();
     for text in texts {
-        let file_content = text.strip_prefix("file://").map(std::fs::read_to_string).transpose();
+        let file_content = text.strip_prefix("file://").map(plain_text::read).transpose();
         let file_content =
             file_content.map_err(|error| invalid_flag("env", text, &format!("can't be read: {error}")))?;
-        let text = file_content.as_deref().map_or(text.as_str(), clean);
+        let text = file_content.as_deref().map_or(text.as_str(), str::trim);
 
         if let Ok(serde_json::Value::Object(object)) = serde_json::from_str(text) {
             // Mesos: --env='{"NAME":"value"}'.

@@ -74,7 +74,7 @@ pub fn read_target(
     env_file: &Setting<Option<PathBuf>>,
 ) -> Result<Target, CommandError> {
     let read =
-        |path: PathBuf| parse_env(&String::from_utf8(read_up_to(&path.to_string_lossy(), MAX_ENV_FILE)?)?);
+        |path: PathBuf| parse_env(&plain_text::decode(&read_up_to(&path.to_string_lossy(), MAX_ENV_FILE)?)?);
     let env = env_file.path().map(read).transpose().map_err(|why| env_file.invalid(why))?;
     let passphrase = String::from_utf8_lossy(passphrase.as_bytes()).into_owned();
     let target =

@@ -11,15 +11,20 @@ fn encodings_and_line_endings_do_not_matter() {
     let marked = format!("\u{feff}{text}");
     let utf16 =
         |text: &str, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
-    for bytes in [
-        marked.clone().into_bytes(),
-        utf16(&marked, u16::to_le_bytes),
-        utf16(&marked, u16::to_be_bytes),
-        utf16(text, u16::to_le_bytes),
-        [b"# gr\xfcn\n", text.as_bytes()].concat(),
-    ] {
+    for bytes in
+        [marked.clone().into_bytes(), utf16(&marked, u16::to_le_bytes), utf16(&marked, u16::to_be_bytes)]
+    {
         let expected = json!({"image": "grün", "command": ["x\ny\n"], "networks": {"default": null}});
         assert_eq!(Case::new(bytes).at("/services/a"), expected);
+    }
+
+    for (bytes, line) in [(utf16(text, u16::to_le_bytes), 1), ([text.as_bytes(), b"# gr\xfcn\n"].concat(), 8)]
+    {
+        let errors = Case::new(bytes).errors();
+        assert!(
+            errors.contains(&format!(":{line}")) && errors.contains("save the file as UTF-8"),
+            "{errors}"
+        );
     }
 }
 

@@ -24,6 +24,6 @@ fn file_encoding_does_not_affect_the_app() {
 fn invalid_json_gets_400_with_the_cause() {
     let latin1 = b"{\"id\": \"/cafe\", \"cmd\": \"echo caf\xE9\"}";
     let refusal = read_body(latin1).unwrap_err();
-    let details = "line 1, column 33: the byte 0xE9 is not valid UTF-8. In Latin-1 it would be 'é': save the file as UTF-8";
+    let details = "line 1: the text is not valid UTF-8; save the file as UTF-8";
     assert_eq!((refusal.status, refusal.body), (400, json!({"message": "Invalid JSON", "details": details})));
 }

@@ -159,7 +159,7 @@ proptest! {
             0 => clean.replace('\n', "\r\n").into_bytes(),
             1 => format!("\u{feff}{clean}").into_bytes(),
             2 => [&[0xFF, 0xFE][..], &utf16(u16::to_le_bytes)].concat(),
-            3 => utf16(u16::to_be_bytes),
+            3 => [&[0xFE, 0xFF][..], &utf16(u16::to_be_bytes)].concat(),
             4 => format!("\n\t {clean} \n\n").into_bytes(),
             _ => clean.replacen('{', "{\"id\": \"/first\", \"id\": 5,", usize::from(definition.get("id").is_some())).into_bytes(),
         };

@@ -138,7 +138,7 @@ impl DockerConfig {
             Err(DockerConfigError::Read { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
                 Ok(None)
             }
-            Ok(text) if text.trim_start_matches('\u{feff}').trim().is_empty() => Ok(None),
+            Ok(text) if text.trim().is_empty() => Ok(None),
             text => Ok(Some(Self { file: Some(path.into()), ..Self::parse(&text?)? })),
         }
     }
@@ -276,7 +276,7 @@ impl DockerConfig {
 }
 
 fn read(path: &Path) -> Result<String, DockerConfigError> {
-    std::fs::read_to_string(path).map_err(|source| DockerConfigError::Read { path: path.into(), source })
+    plain_text::read(path).map_err(|source| DockerConfigError::Read { path: path.into(), source })
 }
 
 /// Precedence of a key among those for the same registry: a plain name is above a URL, and the URL of the registry's

@@ -118,7 +118,7 @@ fn null_and_empty_values_are_treated_as_absent() {
     for text in [
         format!(r#"{{"auths":{{{login}}},"credHelpers":null,"credsStore":null}}"#),
         format!(r#"{{"auths":{{{login},"r.example":null}},"credHelpers":{{"r.example":null}}}}"#),
-        format!("\u{feff}{{{login},\"r.example\":null}}"),
+        format!("{{{login},\"r.example\":null}}"),
     ] {
         let config = DockerConfig::parse(&text).unwrap_or_else(|error| panic!("{text}: {error}"));
         let header = config.stored(&reference("h.example/a")).and_then(Credential::header);
@@ -138,7 +138,7 @@ async fn docker_config_file_is_reloaded() {
     assert!(DockerConfig::load(&path).is_err());
     let write = |password: &str| {
         let text = format!(r#"{{"auths":{{"h.example":{{"username":"u","password":"{password}"}}}}}}"#);
-        std::fs::write(&path, text).unwrap();
+        std::fs::write(&path, format!("\u{feff}{text}")).unwrap();
     };
     let password = |config: &DockerConfig| match config.stored(&reference("h.example/a")) {
         Some(Credential::Password { password, .. }) => password.clone(),

@@ -44,10 +44,10 @@ fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Contex
     move |source| ContextError::File { action, path, source }
 }
 
-/// The file's text, trimmed and without a byte order mark; `None` if it doesn't exist.
+/// The file's text, trimmed; `None` if it doesn't exist.
 fn read_optional(path: &Path) -> Result<Option<String>, ContextError> {
-    match fs::read_to_string(path) {
-        Ok(text) => Ok(Some(text.trim_start_matches('\u{feff}').trim().to_owned())),
+    match plain_text::read(path) {
+        Ok(text) => Ok(Some(text.trim().to_owned())),
         // A service account's HOME may be /dev/null or /nonexistent.
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
             Ok(None)

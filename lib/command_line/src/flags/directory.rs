@@ -103,8 +103,8 @@ fn entry(name: String, path: PathBuf) -> Result<Entry, DirError> {
     if fs::metadata(&path).map_err(failed)?.len() > MAX_VALUE {
         return Err(DirError::TooLong { path });
     }
-    let content = fs::read_to_string(&path).map_err(failed)?;
-    let value = super::clean(&content).to_owned();
+    let content = plain_text::read(&path).map_err(failed)?;
+    let value = content.trim().to_owned();
     let Some(switch) = name.strip_prefix('?') else { return Ok(Entry { name, value, path }) };
     let (name, value) = match switch.strip_prefix("no-").or_else(|| switch.strip_prefix("no_")) {
         Some(name) => (name, "false"),

@@ -358,9 +358,12 @@ impl FlagSet {
     fn single_files(&self, sources: &FlagSources<'_>, found: &mut FoundValues, notes: &mut Vec<Note>) {
         for (path, name) in sources.files {
             if self.row(name).is_some()
-                && let Ok(content) = std::fs::read_to_string(path)
+                && let Ok(bytes) = std::fs::read(path)
             {
-                found.value_in(path, name, name, clean(&content));
+                match plain_text::decode(&bytes) {
+                    Ok(content) => found.value_in(path, name, name, content.trim()),
+                    Err(why) => found.refused.push(format!("{}: {why}", path.display())),
+                }
                 notes.push(Note::Read(vec![path.clone()]));
             }
         }
@@ -471,17 +474,16 @@ fn content(flag: &Flag, text: &str) -> Result<(String, Option<PathBuf>), BadUsag
         None => return Ok((text.to_owned(), None)),
     };
 
-    let read = std::fs::read_to_string(path).map_err(|source| BadUsage::ValueFile {
+    let content = plain_text::read(path).map_err(|source| BadUsage::ValueFile {
         flag: flag.name.to_owned(),
         value: text.to_owned(),
         source,
-    });
-    let content = read?;
+    })?;
 
     // Quotes may be part of a password.
     let keeps_quotes =
         flag.form == FlagType::Json || VERBATIM.contains(&flag.name) || SECRETS.contains(&flag.name);
-    let value = if keeps_quotes { clean(&content) } else { unquoted(clean(&content)) };
+    let value = if keeps_quotes { content.trim() } else { unquoted(content.trim()) };
     Ok((value.to_owned(), Some(path.into())))
 }
 
@@ -493,7 +495,7 @@ fn is_secret(flag: &Flag, value: &str) -> bool {
     has_zookeeper_credentials || is_inline_secret
 }
 
-/// Removes surrounding whitespace, and the byte order mark that some editors write.
+/// Removes surrounding whitespace, and the byte order mark that `$(cat FILE)` or a paste brings along.
 pub fn clean(text: &str) -> &str {
     text.trim().trim_start_matches('\u{feff}').trim_start()
 }

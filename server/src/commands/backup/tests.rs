@@ -54,6 +54,9 @@ fn each_defect_of_a_backup_file_has_its_own_error() {
 #[test]
 fn passphrase_is_independent_of_file_formatting() {
     assert!(passphrase("\u{feff} \"twelve chars\" \r\n") == passphrase("twelve chars"));
+    assert!(passphrase("\n\u{feff}twelve chars") == passphrase("twelve chars"));
+    let utf16: Vec<u8> = "\u{feff}twelve chars\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+    assert!(Passphrase::parse(&utf16, Purpose::Encrypt).unwrap() == passphrase("twelve chars"));
     for bad in ["", "eleven char", "the first line\nthe second line", &"x".repeat(1025)] {
         assert!(Passphrase::parse(bad.as_bytes(), Purpose::Encrypt).is_err(), "{bad}");
     }

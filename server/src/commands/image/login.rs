@@ -194,8 +194,8 @@ fn ask_password(registry: &str, user: &str) -> Result<String, CommandError> {
     } else {
         read_up_to("-", MAX_BYTES as u64 + 1).map_err(failed)?
     };
-    let input = String::from_utf8(input).ok().context("the password is not UTF-8").map_err(failed)?;
-    let password = input.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+    let input = plain_text::decode(&input).context("the password").map_err(failed)?;
+    let password = input.trim_end_matches(['\r', '\n']);
     if user.is_empty() || password.is_empty() {
         return Err(usage("the user or the password is empty; nothing was stored"));
     }

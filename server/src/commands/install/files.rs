@@ -6,7 +6,6 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
-use command_line::flags::clean;
 
 use super::changes::Changes;
 use super::proxy;
@@ -132,8 +131,8 @@ impl Installation {
         let config = root.join(unit.config_dir());
         let work_dir = settings.get(WORK_DIR).map_or("", String::as_str);
 
-        if let Ok(installed) = fs::read_to_string(config.join(WORK_DIR)) {
-            let installed = clean(&installed);
+        if let Ok(installed) = plain_text::read(config.join(WORK_DIR)) {
+            let installed = installed.trim();
             ensure!(
                 Path::new(installed) == Path::new(work_dir),
                 "{} is installed with another work directory; give --work_dir={installed}, or stop it, move the directory and edit {}",
@@ -142,7 +141,7 @@ impl Installation {
             );
         }
         if unit == Unit::Agent
-            && let Ok(master) = fs::read_to_string(config.join("master"))
+            && let Ok(master) = plain_text::read(config.join("master"))
         {
             ensure!(
                 master == PACKAGED_MASTER,

@@ -17,7 +17,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context as _, anyhow, ensure};
 use clap::ArgMatches;
 use clap::parser::ValueSource;
-use command_line::flags::{CommonFlags, FlagSet, FlagSources, Flags, clean};
+use command_line::flags::{CommonFlags, FlagSet, FlagSources, Flags};
 use command_line::invocation::{CommandError, failed};
 use command_line::logging::Level;
 use command_line::print;
@@ -202,9 +202,9 @@ pub(super) fn keep_work_dir(unit: Unit, flags: &mut Flags) {
     let file = Path::new("/").join(unit.config_dir()).join(files::WORK_DIR);
     if flags.typed::<InstallFlag>().install.get().unwrap_or_default()
         && flags.values.given(files::WORK_DIR).is_none()
-        && let Ok(dir) = std::fs::read_to_string(file)
+        && let Ok(dir) = plain_text::read(file)
     {
-        flags.values.set(files::WORK_DIR, clean(&dir));
+        flags.values.set(files::WORK_DIR, dir.trim());
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use clap::{ArgMatches, Command};
 use cluster::{HostKind, Layout, Membership};
-use command_line::flags::{FlagSet, clean, unquoted};
+use command_line::flags::{FlagSet, unquoted};
 use command_line::invocation::{CommandResult, Invocation, failed, usage};
 use command_line::legacy_arguments::read_variables;
 use command_line::logging::Level;
@@ -148,8 +148,8 @@ fn configured(flag: &str) -> BTreeSet<PathBuf> {
     let find = |daemon: &&str| {
         let variables = read_variables(&format!("/etc/default/tepui-{daemon}")).unwrap_or_default();
         let value = variables.into_iter().rfind(|(name, _)| *name == variable).and_then(|(_, value)| value);
-        let value = value.or_else(|| fs::read_to_string(format!("{CONFIG_DIR}/{daemon}/{flag}")).ok())?;
-        Some(PathBuf::from(unquoted(clean(&value)))).filter(|dir| dir.is_absolute())
+        let value = value.or_else(|| plain_text::read(format!("{CONFIG_DIR}/{daemon}/{flag}")).ok())?;
+        Some(PathBuf::from(unquoted(value.trim()))).filter(|dir| dir.is_absolute())
     };
     DAEMONS.iter().filter_map(find).collect()
 }

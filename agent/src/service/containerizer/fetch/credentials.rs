@@ -41,8 +41,9 @@ fn read(sandbox: &Path, name: &str) -> io::Result<Option<String>> {
     if !metadata.is_file() || metadata.len() > MAX_BYTES {
         return Err(io::Error::other(format!("it is not a regular file of at most {MAX_BYTES} bytes")));
     }
-    let mut text = String::new();
-    file.take(MAX_BYTES).read_to_string(&mut text)?;
+    let mut bytes = Vec::new();
+    file.take(MAX_BYTES).read_to_end(&mut bytes)?;
+    let text = plain_text::decode(&bytes)?;
     DockerConfig::parse(&text).map_err(io::Error::other)?;
     Ok(Some(text))
 }

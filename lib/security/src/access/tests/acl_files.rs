@@ -71,10 +71,7 @@ fn acl_errors_give_the_location_and_remedy() {
             r#"{"run_tasks": [{"principals": {"values": "anna"}, "users": {"type": "ANY"}}]}"#,
             "(run_tasks[0].principals.values: this is a single value",
         ),
-        (
-            "\u{feff}{\"permissive\": \"false\"}\r\n",
-            "(permissive: write false without quotes; register_agents: ",
-        ),
+        ("{\"permissive\": \"false\"}\r\n", "(permissive: write false without quotes; register_agents: "),
     ] {
         assert!(messages(text).contains(message), "{text}: {}", messages(text));
     }
