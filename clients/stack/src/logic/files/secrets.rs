@@ -89,7 +89,7 @@ pub fn hashes(stack: &Stack) -> Vec<String> {
 
 /// The SHA-256 of a file in hexadecimal.
 pub fn hash(content: &[u8]) -> String {
-    digest(&SHA256, content).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(digest(&SHA256, content))
 }
 
 #[cfg(test)]
