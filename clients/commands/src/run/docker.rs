@@ -164,7 +164,7 @@ pub fn env_files<'a>(paths: impl Iterator<Item = &'a str>) -> Result<Vec<(String
     for path in paths {
         let invalid = |why: &str| CommandError::from(invalid_flag("env_file", path, why));
         let text = plain_text::read(path).map_err(|error| invalid(&format!("can't be read: {error}")))?;
-        for (number, line) in (1..).zip(text.trim_end().lines()) {
+        for (number, line) in (1..).zip(text.trim_end().replace("\r\n", "\n").split(['\n', '\r'])) {
             let line = line.trim_start();
             if line.is_empty() || line.starts_with('#') {
                 continue;
@@ -197,6 +197,7 @@ mod tests {
         let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         let text = "\u{feff}# settings\r\nA=1=2\r\n\r\n  B=\"x y\"\r\nC=\r\n";
         assert_eq!(read(text).unwrap(), [pair("A", "1=2"), pair("B", "\"x y\""), pair("C", "")]);
+        assert_eq!(read("A=1\rB=2\r").unwrap(), [pair("A", "1"), pair("B", "2")]);
         assert_eq!(read("PATH").unwrap(), [pair("PATH", &std::env::var("PATH").unwrap())]);
         assert!(read("A=1\nexport B=2").unwrap_err().contains("line 2"));
         assert!(env_files(["/no/such/file"].into_iter()).is_err());
