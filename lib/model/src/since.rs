@@ -13,29 +13,14 @@ pub fn parse(text: &str, now: i64) -> Option<i64> {
         #[allow(clippy::cast_possible_truncation)]
         return (seconds >= 0.0 && seconds.is_finite()).then_some((seconds * 1000.0) as i64);
     }
-    if let Some(ago) = ago(text) {
-        return now.checked_sub(ago);
+    if let Ok(ago) = parse_duration(text) {
+        return now.checked_sub(ago.as_millis().try_into().ok()?);
     }
     if let Ok(time) = text.parse::<jiff::Timestamp>() {
         return Some(time.as_millisecond());
     }
     let time = text.parse::<DateTime>().ok()?.to_zoned(TimeZone::UTC).ok()?;
     Some(time.timestamp().as_millisecond())
-}
-
-/// Parses a duration of one or more parts, such as `10m` or `1h30m`, into milliseconds.
-fn ago(text: &str) -> Option<i64> {
-    let (mut rest, mut sum) = (text, 0);
-    while !rest.is_empty() {
-        let unit_start = rest.find(|c: char| !(c.is_ascii_digit() || c == '.'))?;
-        let part_end = rest[unit_start..]
-            .find(|c: char| c.is_ascii_digit())
-            .map_or(rest.len(), |next| unit_start + next);
-        let duration = parse_duration(&rest[..part_end]).ok()?;
-        sum = i64::try_from(duration.as_millis()).ok()?.checked_add(sum)?;
-        rest = &rest[part_end..];
-    }
-    (!text.is_empty()).then_some(sum)
 }
 
 #[cfg(test)]

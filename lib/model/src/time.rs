@@ -1,4 +1,4 @@
-//! Points in time, and the format of Mesos' durations.
+//! Points in time, and durations as text.
 
 use std::fmt;
 use std::ops::{Add, Sub};
@@ -8,6 +8,22 @@ use jiff::SignedDuration;
 use jiff::civil::{self, DateTime};
 use jiff::fmt::temporal::Pieces;
 use wire::InvalidInput;
+
+use crate::size::{is_decimal, scale, split_number};
+
+const SECOND: u64 = 1_000_000_000;
+
+/// The units of durations in nanoseconds, largest first. The first name of each is the one of Mesos.
+const UNITS: [(u64, &[&str]); 8] = [
+    (604_800 * SECOND, &["weeks", "week", "w"]),
+    (86_400 * SECOND, &["days", "day", "d"]),
+    (3600 * SECOND, &["hrs", "hr", "h"]),
+    (60 * SECOND, &["mins", "min", "m"]),
+    (SECOND, &["secs", "sec", "s"]),
+    (1_000_000, &["ms"]),
+    (1000, &["us", "µs"]),
+    (1, &["ns"]),
+];
 
 /// The Unix epoch in UTC. `jiff::Timestamp` isn't used, because it lacks the last day of 9999, a common "never".
 const EPOCH: DateTime = civil::datetime(1970, 1, 1, 0, 0, 0, 0);
@@ -111,50 +127,68 @@ fn zero_padded(text: &str) -> String {
     padded
 }
 
-/// Parses a duration in the format of Mesos' flags: a number and one of ns, us, ms, secs, mins, hrs, days, weeks, in any case
-/// and with blanks between.
+/// Parses a duration as Mesos or Docker writes it, such as `1.5days` or `1m30s`: decimal numbers, each with a unit in any
+/// case and after optional blanks. Only zero needs no unit. A fraction of a nanosecond is cut off, as Docker does.
 ///
 /// # Errors
-/// A message that describes the expected format.
+/// A message with examples.
 pub fn parse_duration(text: &str) -> Result<Duration, InvalidInput> {
+    parse_duration_or_number(text, if text.trim() == "0" { "secs" } else { "" })
+}
+
+/// Parses a duration, or a number of the given unit, such as `secs`.
+///
+/// # Errors
+/// A message with examples.
+pub fn parse_duration_or_number(text: &str, unit: &str) -> Result<Duration, InvalidInput> {
     let text = text.trim();
-    let unit_start = text.find(|c: char| !(c.is_ascii_digit() || c == '.' || c == '-')).unwrap_or(text.len());
-    let (number, unit) = text.split_at(unit_start);
-    let invalid = || format!("'{text}' is not a duration such as 10secs, 500ms or 1weeks");
-    let number: f64 = number.parse().map_err(|_| invalid())?;
-    let unit_seconds = match unit.trim_start().to_ascii_lowercase().as_str() {
-        "ns" => 1e-9,
-        "us" => 1e-6,
-        "ms" => 1e-3,
-        "secs" | "sec" | "s" => 1.0,
-        "mins" | "min" | "m" => 60.0,
-        "hrs" | "hr" | "h" => 3600.0,
-        "days" | "day" | "d" => 86400.0,
-        "weeks" | "week" | "w" => 604_800.0,
-        _ => return Err(invalid().into()),
-    };
-    Ok(Duration::try_from_secs_f64(number * unit_seconds).map_err(|_| invalid())?)
+    let unsigned = text.strip_prefix('+').unwrap_or(text);
+    let unit = if unsigned.chars().all(is_decimal) { unit } else { "" };
+
+    let invalid = || format!("'{}' is not a duration such as 10secs, 500ms or 1h30m", text.escape_debug());
+    Ok(sum_of_parts(&format!("{unsigned}{unit}").to_ascii_lowercase()).ok_or_else(invalid)?)
+}
+
+fn sum_of_parts(mut text: &str) -> Option<Duration> {
+    let mut nanos: u128 = 0;
+    loop {
+        let (number, rest) = split_number(text);
+        let (unit, rest) = rest.split_at(rest.find(is_decimal).unwrap_or(rest.len()));
+        let (size, _) = UNITS.iter().find(|(_, names)| names.contains(&unit.trim()))?;
+        nanos = nanos.checked_add(scale(number, *size)?)?;
+
+        if rest.is_empty() {
+            let second = u128::from(SECOND);
+            return Some(Duration::new((nanos / second).try_into().ok()?, (nanos % second).try_into().ok()?));
+        }
+        text = rest;
+    }
 }
 
 /// Formats a duration as Mesos' flags do, in the largest unit that divides it.
 pub fn format_duration(duration: Duration) -> String {
     let nanos = duration.as_nanos();
-    const UNITS: [(u128, &str); 8] = [
-        (604_800_000_000_000, "weeks"),
-        (86_400_000_000_000, "days"),
-        (3_600_000_000_000, "hrs"),
-        (60_000_000_000, "mins"),
-        (1_000_000_000, "secs"),
-        (1_000_000, "ms"),
-        (1_000, "us"),
-        (1, "ns"),
-    ];
-    for (size, name) in UNITS {
-        if nanos >= size && nanos.is_multiple_of(size) {
-            return format!("{}{name}", nanos / size);
-        }
-    }
-    "0ns".to_owned()
+    let exact = UNITS.iter().find(|(size, _)| nanos != 0 && nanos.is_multiple_of((*size).into()));
+    exact.map_or("0ns".to_owned(), |(size, names)| format!("{}{}", nanos / u128::from(*size), names[0]))
+}
+
+/// Formats seconds for people, rounded down: `90 minutes`.
+pub fn rounded_duration(seconds: u64) -> String {
+    let (count, unit) = in_one_unit(seconds);
+    format!("{count} {}", if count == 1 { "second" } else { unit })
+}
+
+/// The same for a column of a table: `90m`.
+pub fn short_duration(seconds: u64) -> String {
+    let (count, unit) = in_one_unit(seconds);
+    format!("{count}{}", &unit[..1])
+}
+
+/// Counts the largest unit that fits at least twice, so only seconds need a singular.
+fn in_one_unit(seconds: u64) -> (u64, &'static str) {
+    let units = [(86_400, "days"), (3600, "hours"), (60, "minutes")];
+    let (size, unit) = units.into_iter().find(|(size, _)| seconds >= 2 * size).unwrap_or((1, "seconds"));
+    (seconds / size, unit)
 }
 
 #[cfg(test)]
@@ -166,12 +200,56 @@ mod tests {
         for text in ["10secs", "1mins", "2weeks", "500ms", "7ns", "36hrs"] {
             assert_eq!(format_duration(parse_duration(text).unwrap()), text);
         }
-        assert_eq!(parse_duration("1.5secs").unwrap(), Duration::from_millis(1500));
-        assert_eq!(parse_duration(" 2 days\n").unwrap(), Duration::from_secs(172_800));
-        assert_eq!(parse_duration("10Secs").unwrap(), Duration::from_secs(10));
-        for text in ["", "10", "secs", "-1secs", "1e5secs", "10 parsecs", "99999999999999999999weeks"] {
-            assert!(parse_duration(text).is_err(), "{text}");
+        assert_eq!(format_duration(parse_duration("0").unwrap()), "0ns");
+    }
+
+    #[test]
+    fn durations_have_the_spellings_of_docker_and_mesos() {
+        for text in
+            ["90secs", " 90 Secs\n", "+90s", "1.5mins", "1m30s", "1M 30S", ".025h", "90000000µs", "90.s"]
+        {
+            assert_eq!(parse_duration(text).ok(), Some(Duration::from_secs(90)), "{text}");
         }
+        for (text, duration) in [
+            ("1.5days", Duration::from_hours(36)),
+            ("4.1h", Duration::from_mins(246)),
+            ("1.9ns", Duration::from_nanos(1)),
+            (&format!("0.{}s", "3".repeat(60)), Duration::from_nanos(333_333_333)),
+            ("100000weeks", Duration::from_hours(16_800_000)),
+        ] {
+            assert_eq!(parse_duration(text).ok(), Some(duration), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_caller_says_what_a_number_means() {
+        assert!(parse_duration("10").is_err());
+        for (text, unit) in [("1.5", "secs"), ("1500", "ms"), ("1.5s", "ms")] {
+            assert_eq!(
+                parse_duration_or_number(text, unit).ok(),
+                Some(Duration::from_millis(1500)),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn malformed_negative_and_huge_durations_are_refused() {
+        let malformed = ["", "secs", ".s", "1m30", "1 5s", "1.2.3s", "1,5s", "1e5secs", "10 parsecs", "1é"];
+        let huge = ["inf", "NaNs", "99999999999999999999weeks", &"9".repeat(400)];
+        for text in malformed.into_iter().chain(["-1", "-1secs", "1h-5m"]).chain(huge) {
+            assert!(parse_duration_or_number(text, "secs").is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn durations_are_rounded_down_to_one_unit() {
+        let seconds = [0, 1, 119, 120, 7199, 7200, 172_799, 172_800];
+        assert_eq!(
+            seconds.map(rounded_duration).join(", "),
+            "0 seconds, 1 second, 119 seconds, 2 minutes, 119 minutes, 2 hours, 47 hours, 2 days"
+        );
+        assert_eq!(seconds.map(short_duration).join(" "), "0s 1s 119s 2m 119m 2h 47h 2d");
     }
 
     #[test]

@@ -14,6 +14,8 @@ use wire::v1::linux_info::IpcMode;
 use wire::v1::r_limit_info::RLimit;
 use wire::v1::r_limit_info::r_limit::Type as LimitType;
 
+use crate::size::parse_bytes_or_number;
+
 pub use device::DeviceOption;
 pub use mounts::Tmpfs;
 pub use network::{NetworkError, built_in as built_in_network, resolve_network};
@@ -208,17 +210,7 @@ fn ulimit(text: &str) -> Option<RLimit> {
 
 /// Parses `256m`, `1g` or a number of bytes, and rounds up to megabytes.
 fn megabytes(text: &str) -> Option<u32> {
-    u32::try_from(bytes(text)?.div_ceil(1 << 20)).ok().filter(|size| *size > 0)
-}
-
-/// Parses a number of bytes with an optional binary unit, such as `512`, `64k`, `256mb` or `1G`.
-fn bytes(text: &str) -> Option<u64> {
-    let text = text.to_ascii_lowercase();
-    let text = text.strip_suffix('b').unwrap_or(&text);
-    let units = [('k', 10), ('m', 20), ('g', 30)];
-    let with_unit = units.into_iter().find_map(|(unit, shift)| Some((text.strip_suffix(unit)?, shift)));
-    let (number, shift) = with_unit.unwrap_or((text, 0));
-    number.parse::<u64>().ok()?.checked_mul(1 << shift)
+    u32::try_from(parse_bytes_or_number(text)?.div_ceil(1 << 20)).ok().filter(|size| *size > 0)
 }
 
 #[cfg(test)]

@@ -5,9 +5,9 @@ use std::fmt;
 use wire::v1::Volume;
 use wire::v1::volume::Mode;
 
-use super::bytes;
 use super::values::flag;
 use crate::named_volumes::NamedVolume;
+use crate::size::parse_bytes_or_number;
 
 /// Default permissions: all users may create files, but only remove their own (sticky bit).
 const TMPFS_MODE: u32 = 0o1777;
@@ -83,7 +83,7 @@ pub(super) fn tmpfs(text: &str) -> Option<Tmpfs> {
         Tmpfs { path: path.to_owned(), max_bytes: None, mode: TMPFS_MODE, uid: 0, gid: 0, executable: false };
     for option in options.split(',').map(str::trim).filter(|option| !option.is_empty()) {
         match option.split_once('=').unwrap_or((option, "")) {
-            ("size", size) => tmpfs.max_bytes = Some(bytes(size).filter(|size| *size > 0)?),
+            ("size", size) => tmpfs.max_bytes = Some(parse_bytes_or_number(size).filter(|size| *size > 0)?),
             ("mode", mode) => {
                 tmpfs.mode = u32::from_str_radix(mode, 8).ok().filter(|mode| *mode <= TMPFS_MODE)?;
             }

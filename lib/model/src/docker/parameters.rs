@@ -10,7 +10,8 @@ use wire::v1::capability_info::Capability;
 use wire::v1::linux_info::IpcMode;
 
 use super::values::{self, ExtraHost};
-use super::{DeviceOption, RunOptions, bytes, mounts, option_name, unsupported};
+use super::{DeviceOption, RunOptions, mounts, option_name, unsupported};
+use crate::size::parse_bytes_or_number;
 
 /// Maximum length of a value in bytes, except for the options of [`RunOptions`].
 const MAX_VALUE: usize = 4096;
@@ -419,7 +420,9 @@ impl LimitOptions {
         let value = parameter.value;
         let number = value.parse().ok();
         match name {
-            "memory" => self.memory_bytes = parameter.limit(bytes(value), "a size such as 256m")?,
+            "memory" => {
+                self.memory_bytes = parameter.limit(parse_bytes_or_number(value), "a size such as 256m")?;
+            }
             "cpus" => self.cpus_milli = parameter.limit(values::milli(value), "a number such as 0.5")?,
             "cpu-quota" => self.cpu_quota = parameter.limit(number, "microseconds such as 50000")?,
             "cpu-period" => self.cpu_period = parameter.limit(number, "microseconds such as 100000")?,

@@ -160,12 +160,8 @@ impl Problem {
         if difference <= MAX_CLOCK_SKEW {
             return None;
         }
-        // Round to minutes. From 2 hours on show hours, and from 2 days on show days.
-        let amount = match (difference + 30) / 60 {
-            minutes @ ..120 => format!("{minutes} minutes"),
-            minutes @ ..2880 => format!("{} hours", minutes / 60),
-            minutes => format!("{} days", minutes / 1440),
-        };
+        // Rounds to the nearest minute.
+        let amount = crate::time::rounded_duration(difference.saturating_add(30));
         let direction = if host_time > peer_time { "ahead of" } else { "behind" };
         let cause = format!(
             "its clock is {amount} {direction} {peer}, so certificates may be refused and backups get wrong dates"
