@@ -3,7 +3,7 @@
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 
 use model::flags::{BadFlag, Setting, invalid_flag};
-use model::size::parse_bytes;
+use model::size::{parse_bytes, parse_bytes_or_number};
 use model::{Milli, Resources, Role};
 use runtime::cgroups::{Layout, Supply};
 use runtime::{Controller, HugetlbLimit, IdRange, IoMax, Limits};
@@ -172,8 +172,8 @@ fn io_max(text: &str) -> Result<IoMax, String> {
     let mut max = IoMax { major, minor, ..IoMax::default() };
     for word in words {
         let (slot, value) = match word.split_once('=') {
-            Some(("rbps", value)) => (&mut max.read_bps, parse_bytes(value).or(value.parse().ok())),
-            Some(("wbps", value)) => (&mut max.write_bps, parse_bytes(value).or(value.parse().ok())),
+            Some(("rbps", value)) => (&mut max.read_bps, parse_bytes_or_number(value)),
+            Some(("wbps", value)) => (&mut max.write_bps, parse_bytes_or_number(value)),
             Some(("riops", value)) => (&mut max.read_iops, value.parse().ok()),
             Some(("wiops", value)) => (&mut max.write_iops, value.parse().ok()),
             _ => return Err(format!("expected rbps=, wbps=, riops= or wiops=, not '{word}'")),

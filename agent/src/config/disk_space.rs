@@ -117,8 +117,7 @@ pub(super) fn min_free_disk(flags: &Flags) -> Result<MinFreeDisk, BadFlag> {
             let percent: f64 = percent.trim_end().parse().map_err(|_| invalid())?;
             (0.0..=100.0).contains(&percent) && limit.percent.replace(percent).is_none()
         } else {
-            let bytes = if part == "0" { Some(0) } else { parse_bytes(part) };
-            limit.bytes.replace(bytes.ok_or_else(invalid)?).is_none()
+            limit.bytes.replace(parse_bytes(part).ok_or_else(invalid)?).is_none()
         };
         if !is_accepted {
             return Err(invalid());

@@ -108,8 +108,7 @@ fn registry(flags: &Flags, text: &str, insecure: &mut Vec<String>) -> Result<Str
 }
 
 fn blob_cache(flags: &Flags) -> Result<u64, BadFlag> {
-    let text = flags.image_blob_cache.non_empty().trim();
-    let size = if text == "0" { Some(0) } else { parse_bytes(text) };
+    let size = parse_bytes(flags.image_blob_cache.non_empty());
     size.ok_or_else(|| flags.image_blob_cache.invalid("expected a size such as 10GB, or 0"))
 }
 

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::{Location, units};
+use model::size::parse_bytes_or_number;
+use model::time::parse_duration;
+
+use crate::Location;
 
 /// What a value counts against the size limit, in addition to its text.
 pub(crate) const NODE_SIZE: usize = 64;
@@ -155,14 +158,15 @@ impl Node {
         matches!(self.value, Value::Null)
     }
 
-    /// The value as a size, such as `64m`, in bytes.
+    /// The value as a size, such as `64m`, in bytes. `-1` means unlimited.
     pub fn bytes(&self) -> Option<i64> {
-        units::parse_size(&self.scalar()?)
+        let text = self.scalar()?;
+        if text.trim() == "-1" { Some(-1) } else { parse_bytes_or_number(&text)?.try_into().ok() }
     }
 
-    /// The value as a duration, such as `1m30s`.
+    /// The value as a duration, such as `1m30s`. As in Go, it has at most 63 bits of nanoseconds.
     pub fn duration(&self) -> Option<Duration> {
-        units::parse_duration(&self.scalar()?)
+        parse_duration(&self.scalar()?).ok().filter(|duration| i64::try_from(duration.as_nanos()).is_ok())
     }
 
     /// The value as JSON.

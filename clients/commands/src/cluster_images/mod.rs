@@ -150,17 +150,6 @@ fn normalize(path: &str) -> String {
     format!("/{}", path.to_ascii_lowercase().trim_start_matches(HOST).trim_matches('/'))
 }
 
-/// Reads a size such as `20GB`, `1.5G` or `20 GiB`.
-pub(crate) fn parse_quota(text: &str) -> Option<u64> {
-    let size = text.trim().to_ascii_lowercase().replace(['i', ' '], "");
-    // Only "0" may omit the unit.
-    let (number, unit) = size.split_at(size.find(char::is_alphabetic).or((size == "0").then_some(1))?);
-    let unit = parse_bytes(&format!("1{}b", unit.trim_end_matches('b')))?;
-    let number = number.parse::<f64>().ok().filter(|number| *number >= 0.0)?;
-    // The cast to `i64` caps the size at `i64::MAX`.
-    Some(((number * unit as f64) as i64).unsigned_abs())
-}
-
 pub(crate) fn describe_quota(quota: QuotaUse) -> String {
     format!("{} of {}", print::bytes(quota.used), print::bytes(quota.limit))
 }
@@ -290,7 +279,7 @@ fn prune(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 
 fn quota(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let bytes =
-        parse_quota(text(matches, "size")).ok_or_else(|| usage("expected a size such as 500MB or 20GB"))?;
+        parse_bytes(text(matches, "size")).ok_or_else(|| usage("expected a size such as 500MB or 20GB"))?;
     let quota = NewQuota { path: normalize(text(matches, "path")), bytes };
     let as_json = flags.json()?;
     with_registry(flags, async |registry| {
@@ -301,17 +290,4 @@ fn quota(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let line = format!("{}: its images may take {}", quota.path, model::size::format_bytes(bytes));
         Ok(print::result(as_json, &json!(quota), &line)?)
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn quota_needs_a_unit_in_any_spelling() {
-        for text in ["1536MB", " 1.5g", "1.5 GiB"] {
-            assert_eq!(parse_quota(text), Some(1536 << 20), "{text}");
-        }
-        assert_eq!(["0", "20", "-1GB", "GB", "1x"].map(parse_quota), [Some(0), None, None, None, None]);
-    }
 }

@@ -5,13 +5,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser as _};
-use clap::{Arg, ArgMatches, Command, value_parser};
+use clap::{Arg, ArgMatches, Command};
 use command_line::flags::{FlagSet, Flags, all_values, repeatable};
 use command_line::invocation::{CommandError, CommandResult};
 use command_line::print;
 use command_line::signals::Signals;
 use compose::Options;
 use model::flags::invalid_flag;
+use model::time::parse_duration_or_number;
 use stack::Clients;
 
 use super::logs::{StackLogs, no_prefix_argument};
@@ -49,7 +50,7 @@ pub(super) fn with_pull_policy(command: Command) -> Command {
 }
 
 pub(super) fn describe(command: Command) -> Command {
-    let wait_timeout = Arg::new("wait_timeout").long("wait_timeout").value_name("SECONDS");
+    let wait_timeout = Arg::new("wait_timeout").long("wait_timeout").value_name("DURATION");
     let exit_code_from = Arg::new("exit_code_from").long("exit_code_from").value_name("SERVICE");
     let attached = [
         switch("abort_on_container_exit", "Stop all services when one exits, and exit with its code"),
@@ -65,8 +66,8 @@ pub(super) fn describe(command: Command) -> Command {
             switch("detach", "Return as soon as the instances run").short('d'),
             switch("wait", "Return once the services work, and fail if they don't"),
             wait_timeout
-                .value_parser(value_parser!(u32))
-                .help("Stop waiting after this time, with exit code 1"),
+                .value_parser(|text: &str| parse_duration_or_number(text, "secs"))
+                .help("Stop waiting after this time, or this many seconds, with exit code 1"),
             switch("no_deps", "Leave out the dependencies of the named services"),
             switch("force_recreate", "Replace the instances even if nothing has changed"),
             switch("no_recreate", "Don't update services that run").conflicts_with("force_recreate"),
@@ -89,7 +90,6 @@ fn read_scale(matches: &ArgMatches) -> Result<BTreeMap<String, u32>, CommandErro
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> CommandResult {
-    let timeout = matches.get_one::<u32>("wait_timeout").filter(|seconds| **seconds > 0);
     let request = Request {
         services: all_values(matches, "service"),
         no_deps: matches.get_flag("no_deps"),
@@ -105,7 +105,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
             None => Decisive::Nobody,
         },
         wait: if matches.get_flag("wait") { Wait::Works } else { Wait::Running },
-        timeout: timeout.map(|seconds| Duration::from_secs((*seconds).into())),
+        timeout: matches.get_one::<Duration>("wait_timeout").copied().filter(|timeout| !timeout.is_zero()),
     };
     if matches.get_flag("detach") || matches.get_flag("wait") || flags.typed::<UpFlags>().dry_run.get()? {
         return apply::execute(flags, options.clone(), request);

@@ -10,13 +10,13 @@ use command_line::print::{self, visible};
 use model::Role;
 use model::flags::{BadFlag, invalid_flag};
 use model::overview::{NamedAmounts, RoleRow, amount_text};
+use model::size::parse_megabytes;
 use model::text::nearest;
 use security::access::TeamSettings;
 use serde_json::{Map, Value, json};
 
 use super::{call, role_argument, role_of, set_weight, summary};
 use crate::role::fetch_one;
-use crate::scheduler::definition::parse_amount;
 
 model::flags! {
     pub struct SetFlags {
@@ -153,20 +153,13 @@ fn parse_change(flag: &str, item: &str) -> Result<Change, BadFlag> {
     }
 
     let (amount, expected) = match name {
-        "mem" | "disk" => (megabytes(value), "expected MiB, or a size such as 512MiB or 1.5GiB"),
+        "mem" | "disk" => (parse_megabytes(value), "expected MiB, or a size such as 512MiB or 1.5GiB"),
         _ => (value.parse::<f64>().ok(), "expected a number, such as 0.5"),
     };
     match amount {
         Some(amount) if amount.is_finite() && amount >= 0.0 => Ok(Change::Set(name.to_owned(), amount)),
         _ => Err(invalid_flag(flag, item, expected)),
     }
-}
-
-/// Parses a number of MiB, or a size with a unit. Unlike the size of a task it may have a fraction.
-fn megabytes(text: &str) -> Option<f64> {
-    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
-    let unit = if unit.is_empty() { 1.0 } else { parse_amount("mem", &format!("1{unit}")).ok()? };
-    Some(number.trim().parse::<f64>().ok()? * unit)
 }
 
 /// Refuses a resource that no agent has, because a misspelled limit would limit nothing.

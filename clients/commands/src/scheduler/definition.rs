@@ -8,7 +8,7 @@ use command_line::flags::{all_values, repeatable};
 use command_line::input::read_up_to;
 use command_line::invocation::{CommandError, failed, usage};
 use model::flags::{BadFlag, Setting, invalid_flag};
-use model::size::parse_bytes;
+use model::size::parse_megabytes;
 use serde_json::Value;
 
 use crate::run::docker::env_files;
@@ -92,30 +92,12 @@ pub fn amount(flag: &Setting<Option<String>>) -> Result<Option<f64>, BadFlag> {
 
 /// Parses a number that is not negative. `name` is the flag for errors; with `mem`, a size with a unit gives MB.
 pub fn parse_amount(name: &str, text: &str) -> Result<f64, BadFlag> {
-    let is_memory = name == "mem";
-    let amount = match text.trim().parse::<f64>() {
-        Ok(number) => Some(number),
-        Err(_) if is_memory => megabytes(text),
-        Err(_) => None,
+    let (amount, expected) = match name {
+        "mem" => (parse_megabytes(text), "expected MB, or a size such as 512M or 2G"),
+        _ => (text.trim().parse().ok(), "expected a number, such as 0.5"),
     };
     let amount = amount.filter(|amount: &f64| amount.is_finite() && *amount >= 0.0);
-    let expected = if is_memory {
-        "expected MB, or a size such as 512M or 2G"
-    } else {
-        "expected a number, such as 0.5"
-    };
     amount.ok_or_else(|| invalid_flag(name, text, expected))
-}
-
-/// Parses a size with a unit, such as 64M, 64MB, 64Mi or 1g, into bytes.
-pub fn parse_size(text: &str) -> Option<u64> {
-    let text = text.trim().to_ascii_lowercase().replace('i', "");
-    parse_bytes(&text).or_else(|| parse_bytes(&format!("{text}B")))
-}
-
-fn megabytes(text: &str) -> Option<f64> {
-    #[allow(clippy::cast_precision_loss)]
-    Some(parse_size(text)? as f64 / f64::from(1 << 20))
 }
 
 #[cfg(test)]

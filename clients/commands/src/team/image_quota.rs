@@ -8,10 +8,10 @@ use command_line::invocation::CommandError;
 use command_line::print;
 use model::cluster_images::NewQuota;
 use model::flags::invalid_flag;
-use model::size::format_bytes;
+use model::size::{format_bytes, parse_bytes};
 use stack::registry::Registry;
 
-use crate::cluster_images::{parse_quota, registry};
+use crate::cluster_images::registry;
 
 pub(super) fn argument() -> Arg {
     Arg::new("images")
@@ -22,7 +22,7 @@ pub(super) fn argument() -> Arg {
 
 pub(super) fn parse(matches: &ArgMatches, team: &str) -> Result<Option<NewQuota>, CommandError> {
     let Some(text) = matches.get_one::<String>("images") else { return Ok(None) };
-    let bytes = parse_quota(text)
+    let bytes = parse_bytes(text)
         .ok_or_else(|| invalid_flag("images", text, "expected a size such as 500MB or 20GB"))?;
     Ok(Some(NewQuota { path: format!("/{team}"), bytes }))
 }

@@ -4,13 +4,13 @@ use clap::{Arg, ArgMatches, Command};
 use command_line::flags::Flags;
 use command_line::invocation::{CommandResult, finish, usage};
 use command_line::print::{self, TextTable};
+use model::size::parse_bytes;
 use model::volumes::backups::{Share, ShareLimit};
 use serde_json::json;
 
 pub(super) use super::delete::CHANGE_FLAGS as FLAGS;
 use super::lookup::text_of;
 use super::session::with_session;
-use crate::scheduler::definition::parse_size;
 use stack::logic::volumes::records::Records;
 
 pub(super) fn describe(command: Command) -> Command {
@@ -33,9 +33,9 @@ fn parse_limit(text: &str) -> Option<ShareLimit> {
     match text.to_ascii_lowercase().as_str() {
         "disk" => Some(ShareLimit::DiskQuota),
         "none" => Some(ShareLimit::Unlimited),
-        // Without a unit it would be bytes.
-        size if size.ends_with(|last: char| last.is_ascii_digit()) => None,
-        _ => parse_size(text).map(ShareLimit::Bytes),
+        // It could be meant as no limit.
+        "0" => None,
+        size => parse_bytes(size).map(ShareLimit::Bytes),
     }
 }
 
@@ -69,6 +69,9 @@ mod tests {
         for text in ["200GiB", "200G", "200 gb", "200Gi"] {
             assert_eq!(parse_limit(text), Some(ShareLimit::Bytes(200 << 30)), "{text}");
         }
-        assert_eq!(["200", "", "None"].map(parse_limit), [None, None, Some(ShareLimit::Unlimited)]);
+        assert_eq!(
+            ["200", "0", "", "None"].map(parse_limit),
+            [None, None, None, Some(ShareLimit::Unlimited)]
+        );
     }
 }

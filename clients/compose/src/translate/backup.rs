@@ -14,13 +14,8 @@ pub(super) fn schedule_of(context: &Context<'_>, volume: &Node) -> Option<Schedu
 }
 
 fn read(node: &Node) -> Result<Schedule, String> {
-    // Compose's own durations have no days.
-    let duration = |key: &str, default: Duration| match node.text(key) {
-        Some(text) => {
-            crate::units::parse_duration(text).map_or_else(|| model::time::parse_duration(text), Ok)
-        }
-        None => Ok(default),
-    };
+    let duration =
+        |key: &str, default: Duration| node.text(key).map_or(Ok(default), model::time::parse_duration);
     let count = |key: &str, default: u32| {
         let configured = node.get(key).and_then(Node::as_i64);
         configured.map_or(Ok(default), u32::try_from).map_err(|_| format!("'{key}' is out of range"))

@@ -269,8 +269,7 @@ pub fn read(labels: &BTreeMap<String, String>, group: &str) -> Exposures {
 
 /// Reads a duration; a plain number has the given unit. HAProxy: 0 means no limit.
 fn parse_timeout(text: &str, unit: &str) -> Result<Duration, String> {
-    let unit = if text.trim().parse::<f64>().is_ok() { unit } else { "" };
-    let timeout = model::time::parse_duration(&format!("{}{unit}", text.trim().escape_default()))?;
+    let timeout = model::time::parse_duration_or_number(text, unit)?;
     Ok(if timeout.is_zero() { MAX_RESPONSE_TIMEOUT } else { timeout.min(MAX_RESPONSE_TIMEOUT) })
 }
 

@@ -93,14 +93,11 @@ impl AuditSettings {
         work_dir: Option<&Path>,
         server: &str,
     ) -> Result<AuditSettings, BadFlag> {
-        let max_size = match flags.audit_log_max_size.non_empty().trim() {
-            "0" => 0,
-            text => parse_bytes(text)
-                .filter(|size| *size == 0 || *size >= crate::log_file::MIN_SIZE)
-                .ok_or_else(|| {
-                    flags.audit_log_max_size.invalid("expected a size of at least 64KB, such as 100MB, or 0")
-                })?,
-        };
+        let max_size = parse_bytes(flags.audit_log_max_size.non_empty())
+            .filter(|size| *size == 0 || *size >= crate::log_file::MIN_SIZE)
+            .ok_or_else(|| {
+                flags.audit_log_max_size.invalid("expected a size of at least 64KB, such as 100MB, or 0")
+            })?;
         let refused_rate = parse_rate(flags.refused_rate_limit.name(), flags.refused_rate_limit.non_empty())?;
         let explicit_path = flags.audit_log.path();
         let file = explicit_path.clone().or_else(|| Some(work_dir?.join(FILE_NAME)));

@@ -14,7 +14,7 @@ use api::labels::UPDATE_ORDER_LABEL;
 use api::labels::UPDATE_PARALLELISM_LABEL;
 use model::endpoints::PORT_VARIABLES_LABEL;
 use model::image_pull::PIN_LABEL;
-use model::time::{format_duration, parse_duration};
+use model::time::{format_duration, parse_duration_or_number};
 
 const PREFIX: &str = "TEPUI_";
 const DRAIN_DELAY: &str = "TEPUI_DRAIN_DELAY";
@@ -167,10 +167,7 @@ fn on_failure(text: &str) -> Result<OnFailure, String> {
 
 /// Parses a number of seconds, or a duration such as `5mins`.
 fn time(text: &str, max: Duration) -> Result<Duration, String> {
-    let time = match text.trim().parse::<u32>() {
-        Ok(seconds) => Duration::from_secs(seconds.into()),
-        Err(_) => parse_duration(text)?,
-    };
+    let time = parse_duration_or_number(text, "secs")?;
     if time > max { Err(format!("'{text}' is more than {}", format_duration(max))) } else { Ok(time) }
 }
 
