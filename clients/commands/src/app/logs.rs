@@ -1,24 +1,20 @@
 //! `tepui app logs`: prints the output of an app's instances, read from their agents.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
-
-use anyhow::{anyhow, bail};
+use anyhow::anyhow;
 use api::PathId;
 use api::stored_logs::LogQuery;
-use background::JoinSet;
 use clap::{ArgMatches, Command};
-use client::{App, InstanceList, Marathon, Master, Masters, Outage, decoration};
+use client::{App, InstanceList, Marathon, Master, Masters, decoration};
 use command_line::connection::{self, Connection, MarathonFlag};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, run_async};
 use command_line::print::{self, visible};
 use model::overview::{AppDetails, EndedInstance};
 use stack::logic::health::tasks::{TaskLocation, last_failed, location, locations, started};
-use tokio::sync::watch;
 
 use super::{app_argument, app_or_service};
-use crate::logs::{self, LogOptions, label, report, stored};
+use crate::logs::follow::{self, End, Source};
+use crate::logs::{self, LogOptions, label, stored};
 use crate::scheduler::logs::TaskLogs;
 
 model::flags! {
@@ -31,8 +27,6 @@ model::flags! {
 }
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<LogsFlags>();
-/// Interval for finding new instances.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) fn describe(command: Command) -> Command {
     logs::describe(command)
@@ -164,22 +158,12 @@ fn describe_end(ended: &EndedInstance, has_running: bool) -> String {
 
 /// Prints the existing output of each instance, one after another.
 async fn print_all(logs: &TaskLogs, instances: Vec<TaskLocation>) -> anyhow::Result<()> {
-    let (count, mut unreadable_count) = (instances.len(), 0);
-    for instance in instances {
-        // Marking the task as stopped makes `print` return after the existing output.
-        let (_end, ended) = watch::channel(true);
-        let label = (count > 1).then(|| label(&instance.task));
-        let copied = logs.clone().print(instance, label, ended).await;
-        if count == 1 {
-            return copied;
-        }
-        unreadable_count += usize::from(copied.is_err());
-        report(copied)?;
-    }
-    if unreadable_count > 0 {
-        bail!("the output of {unreadable_count} of {count} instances can't be read");
-    }
-    Ok(())
+    let has_labels = instances.len() > 1;
+    let source = |task: TaskLocation| {
+        let label = has_labels.then(|| label(&task.task));
+        logs.source(task, false, label)
+    };
+    follow::print_all(instances.into_iter().map(source).collect(), "instances").await
 }
 
 /// Prints the output of the `past` tasks and of all present and future instances, until the app is deleted and its last
@@ -191,63 +175,26 @@ async fn follow(
     app: &App,
     past: Vec<TaskLocation>,
 ) -> anyhow::Result<()> {
-    // Instances seen so far, each with a channel that reports when it stops.
-    let mut seen: BTreeMap<String, watch::Sender<bool>> = BTreeMap::new();
-    if let Some(failed) = last_failed(app) {
-        // Marks an earlier failure as seen, so that the loop below doesn't print its output.
-        seen.insert(failed.task, watch::Sender::new(true));
-    }
-    for task in past {
-        let (end, ended) = watch::channel(true);
-        seen.insert(task.task.clone(), end);
-        let label = label(&task.task);
-        report(logs.clone().print(task, Some(label), ended).await)?;
-    }
+    // An earlier failure is printed only if it is among `past`.
+    let skipped: Vec<String> = past.iter().cloned().chain(last_failed(app)).map(|task| task.task).collect();
+    follow::print_each(past.into_iter().map(|task| labelled(logs, task, false)).collect()).await?;
 
-    let (mut copies, mut logs) = (JoinSet::new(), logs.clone());
-    let mut tick = tokio::time::interval(POLL_INTERVAL);
-    let mut outage = Outage::default();
-    loop {
-        tokio::select! {
-            _ = tick.tick() => {}
-            Some(copied) = copies.join_next() => {
-                report(copied?)?;
-                continue;
-            }
-        }
-
-        // The outer `None` is a tolerated outage of Marathon; the inner one means that the app is gone.
-        let Some(listing) = outage.tolerate(instances(marathon, id).await)? else { continue };
-        let Some(instances) = listing else { break };
-
-        for (task, ended) in &seen {
-            let is_running = instances.iter().any(|(instance, runs)| instance.task == *task && *runs);
-            // Notifies the reader only when the task goes from running to stopped.
-            ended.send_if_modified(|ended| !std::mem::replace(ended, !is_running) && !is_running);
-        }
-        for (instance, runs) in instances {
-            if !seen.contains_key(&instance.task) {
-                let (end, ended) = watch::channel(!runs);
-                seen.insert(instance.task.clone(), end);
-                let label = label(&instance.task);
-                copies.spawn(logs.clone().print(instance, Some(label), ended));
-            }
-        }
+    let mut logs = logs.clone();
+    follow::follow(async || {
+        let Some(mut listed) = instances(marathon, id).await? else { return Ok((Vec::new(), End::Now(()))) };
+        listed.retain(|(task, _)| !skipped.contains(&task.task));
+        let sources = listed.into_iter().map(|(task, runs)| labelled(&logs, task, runs)).collect();
 
         // The output of instances that start later is shown from its beginning.
-        logs = logs.whole();
-        if logs.is_over() {
-            break;
-        }
-    }
+        logs = logs.clone().whole();
+        Ok((sources, if logs.is_over() { End::Now(()) } else { End::Later }))
+    })
+    .await
+}
 
-    for ended in seen.values() {
-        ended.send_replace(true);
-    }
-    while let Some(copied) = copies.join_next().await {
-        report(copied?)?;
-    }
-    Ok(())
+fn labelled(logs: &TaskLogs, task: TaskLocation, runs: bool) -> Source {
+    let label = label(&task.task);
+    logs.source(task, runs, Some(label))
 }
 
 /// All instances that have started, and whether each still runs. None once the app is deleted and its instances have

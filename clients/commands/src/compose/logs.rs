@@ -2,29 +2,27 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
-use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use api::stored_logs::{LogQuery, StoredTask};
-use background::JoinSet;
 use clap::{ArgMatches, Command};
 use client::stored_logs::{StoredLogs, TaskOnAgent};
-use client::{Master, Outage, Task};
+use client::{Master, Task};
 use command_line::connection::{self, Connection, with_master};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::CommandResult;
 use command_line::print::{self, visible};
 use compose::Options;
 use stack::read::access::require_role;
-use tokio::sync::watch;
 
 use super::project::Scope;
 use super::replica::replicas;
 use super::services::Services;
 use super::{earlier_logs, redundant, services_argument, switch};
-use crate::logs::{self, LogOptions, report, stored};
+use crate::logs::follow::{End, Source, follow, print_each};
+use crate::logs::{self, LogOptions, stored};
 use crate::stack::connect;
-use crate::task::logs::print_task;
+use crate::task::logs::source;
 
 model::flags! {
     pub struct LogsFlags {
@@ -37,9 +35,6 @@ model::flags! {
 }
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<LogsFlags>();
-
-/// Interval for finding new tasks.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) fn describe(command: Command) -> Command {
     logs::describe(command)
@@ -157,12 +152,18 @@ pub(crate) struct StackLogs {
     pub earlier: BTreeSet<String>,
 }
 
-/// A task with output.
-struct Source<'a> {
+/// A task that has a container.
+struct Started<'a> {
     task: &'a Task,
     prefix: Option<String>,
     /// Whether it is printed even if it began before the command.
     is_current: bool,
+}
+
+impl Started<'_> {
+    fn source(&self, master: &Master, options: &LogOptions) -> Source {
+        source(master, self.task, !self.task.is_terminal(), options.clone(), self.prefix.clone())
+    }
 }
 
 /// The replica number of each task, by its id. `tasks` begins with the last that ended. Those that aren't `running` get
@@ -185,10 +186,10 @@ fn replica_numbers(tasks: &[TaskOnAgent], running: &BTreeMap<&str, usize>) -> BT
 
 impl StackLogs {
     /// The selected services' tasks that have a container, each with a line prefix such as `web-1 | `.
-    fn sources<'a>(&self, all_tasks: &'a [Task]) -> Vec<Source<'a>> {
+    fn started<'a>(&self, all_tasks: &'a [Task]) -> Vec<Started<'a>> {
         let services = self.scope.tasks(all_tasks);
         let width = services.keys().map(|name| name.len() + "-1 ".len()).max().unwrap_or_default();
-        let mut sources = Vec::new();
+        let mut started = Vec::new();
         for (service, tasks) in &services {
             let active = replicas(tasks);
             let tasks = earlier_logs::without_failed_starts(tasks);
@@ -203,10 +204,10 @@ impl StackLogs {
                 let is_current =
                     index.is_some() || current_terminated.is_some_and(|current| current.id == task.id);
                 let prefix = self.has_prefix.then(|| format!("{name:width$} | "));
-                sources.push(Source { task, prefix, is_current });
+                started.push(Started { task, prefix, is_current });
             }
         }
-        sources
+        started
     }
 
     /// Prints the output of these stored instances, and then follows the current ones if that is wanted.
@@ -252,18 +253,11 @@ impl StackLogs {
     /// Prints the `earlier` tasks, and then the current ones: their existing output, or continuously with `--follow`.
     pub async fn print(&self, master: &Master) -> anyhow::Result<()> {
         let tasks = master.tasks().await?;
-        let sources = self.sources(&tasks);
-        for Source { task, prefix, .. } in
-            sources.iter().filter(|source| self.earlier.contains(&source.task.id))
-        {
-            let (_end, ended) = watch::channel(true);
-            report(
-                print_task(master.clone(), (*task).clone(), self.options.clone(), prefix.clone(), ended)
-                    .await,
-            )?;
-        }
+        let started = self.started(&tasks);
+        let earlier = started.iter().filter(|started| self.earlier.contains(&started.task.id));
+        print_each(earlier.map(|started| started.source(master, &self.options)).collect()).await?;
 
-        if sources.is_empty()
+        if started.is_empty()
             && let Some(why) = self.scope.describe_stand_in()
         {
             print::note(why);
@@ -272,76 +266,39 @@ impl StackLogs {
         if self.options.follows {
             return self.follow(master, async || None).await;
         }
-        if sources.is_empty() {
+        if started.is_empty() {
             print::note(format_args!(
                 "{0}: nothing has started; see `tepui compose -p {0} ps -a`",
                 self.scope.stack
             ));
         }
 
-        let mut unreadable_count = 0;
-        for Source { task, prefix, .. } in sources.into_iter().filter(|source| source.is_current) {
-            let (_end, ended) = watch::channel(true);
-            let copied = print_task(master.clone(), task.clone(), self.options.clone(), prefix, ended).await;
-            unreadable_count += usize::from(copied.is_err());
-            report(copied)?;
-        }
+        let current = started.iter().filter(|started| started.is_current);
+        let unreadable_count =
+            print_each(current.map(|started| started.source(master, &self.options)).collect()).await?;
         ensure!(unreadable_count == 0, "the output of {unreadable_count} of the instances can't be read");
         Ok(())
     }
 
     /// Prints the output of present and future tasks until `result`, which is called at each poll, returns a value.
     pub async fn follow<T>(&self, master: &Master, result: impl AsyncFn() -> Option<T>) -> anyhow::Result<T> {
-        let mut seen = BTreeMap::<String, watch::Sender<bool>>::new();
-        let mut copies = JoinSet::new();
-        let mut tick = tokio::time::interval(POLL_INTERVAL);
-        let mut outage = Outage::default();
-        let mut is_first_poll = true;
+        let (mut options, mut skipped) = (self.options.clone(), None::<BTreeSet<String>>);
+        follow(async || {
+            let end = result().await.map_or(End::Later, End::Now);
+            let tasks = master.tasks().await?;
+            let mut started = self.started(&tasks);
 
-        let result = loop {
-            tokio::select! {
-                _ = tick.tick() => {}
-                Some(copied) = copies.join_next() => {
-                    report(copied?)?;
-                    continue;
-                }
-            }
-
-            let result = result().await;
-            let Some(tasks) = outage.tolerate(master.tasks().await)? else { continue };
-            let sources = self.sources(&tasks);
-            for (id, end) in &seen {
-                let runs = sources.iter().any(|source| source.task.id == *id && !source.task.is_terminal());
-                // Notifies the reader only when the task goes from running to stopped.
-                end.send_if_modified(|ended| !std::mem::replace(ended, !runs) && !runs);
-            }
-
-            for Source { task, prefix, is_current } in sources {
-                seen.entry(task.id.clone()).or_insert_with(|| {
-                    let (end, ended) = watch::channel(task.is_terminal());
-                    // A task that starts after the first poll is always printed, from its beginning.
-                    let options =
-                        if is_first_poll { self.options.clone() } else { self.options.clone().whole() };
-                    if is_current || !is_first_poll || options.resumes(&task.id) {
-                        copies.spawn(print_task(master.clone(), task.clone(), options, prefix, ended));
-                    }
-                    end
-                });
-            }
-
-            is_first_poll = false;
-            if let Some(result) = result {
-                break result;
-            }
-        };
-
-        for end in seen.values() {
-            end.send_replace(true);
-        }
-        while let Some(copied) = copies.join_next().await {
-            report(copied?)?;
-        }
-        Ok(result)
+            // A task that starts after the first poll is always printed, from its beginning.
+            let skipped = skipped.get_or_insert_with(|| {
+                let past = started.iter().filter(|past| !past.is_current && !options.resumes(&past.task.id));
+                past.map(|past| past.task.id.clone()).collect()
+            });
+            started.retain(|started| !skipped.contains(&started.task.id));
+            let sources = started.iter().map(|started| started.source(master, &options)).collect();
+            options = options.clone().whole();
+            Ok((sources, end))
+        })
+        .await
     }
 }
 

@@ -1,5 +1,6 @@
 //! Prints the output of tasks. Shared by `tepui task logs`, `tepui app logs` and `tepui job logs`, with their flags.
 
+pub mod follow;
 mod lines;
 mod merge;
 mod printer;

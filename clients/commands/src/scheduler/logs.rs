@@ -5,6 +5,7 @@ use stack::logic::health::tasks::TaskLocation;
 use tokio::sync::watch;
 
 use crate::logs::LogOptions;
+use crate::logs::follow::Source;
 
 #[derive(Clone, Debug)]
 pub struct TaskLogs {
@@ -26,6 +27,10 @@ impl TaskLogs {
     /// Whether the time of `--until` has passed.
     pub fn is_over(&self) -> bool {
         self.options.is_over()
+    }
+
+    pub fn source(&self, location: TaskLocation, runs: bool, label: Option<String>) -> Source {
+        Source::new(location.task.clone(), runs, |ended| self.clone().print(location, label, ended))
     }
 
     /// Prints the output of a task until the task has terminated. `label` is written before each line.

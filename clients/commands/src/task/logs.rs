@@ -1,25 +1,23 @@
 //! `tepui task logs`: prints the output of tasks.
 
 use std::process::ExitCode;
-use std::time::Duration;
 
 use anyhow::bail;
 use api::stored_logs::LogQuery;
 use api::{InstanceId, JOB_PREFIX, PathId};
-use background::JoinSet;
 use clap::{ArgMatches, Command};
-use client::{Master, Outage, Sandbox, Task};
+use client::{Master, Sandbox, Task};
 use command_line::connection::{self, with_master};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::CommandResult;
-use tokio::sync::watch;
 
 use super::find::{find_all, is_known};
 use super::target::Target;
 use super::{task_argument, task_of};
 use crate::compose::logs::StackLogs;
 use crate::compose::project::{LocalService, Scope};
-use crate::logs::{self, LogOptions, label, report, stored};
+use crate::logs::follow::{End, Source, follow, print_all};
+use crate::logs::{self, LogOptions, label, stored};
 
 model::flags! {
     pub struct LogsFlags {
@@ -30,8 +28,6 @@ model::flags! {
 }
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<LogsFlags>();
-/// Interval for polling task states.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) fn describe(command: Command) -> Command {
     logs::describe(command)
@@ -89,44 +85,26 @@ pub(crate) async fn print(master: &Master, mut options: LogOptions, target: &str
         return StackLogs { scope, options, has_prefix: true, ..StackLogs::default() }.print(master).await;
     }
 
-    let (tasks, follows) = (find_all(&all_tasks, target)?, options.follows);
-    let (count, mut unreadable_count) = (tasks.len(), 0);
-    let (mut ends, mut copies) = (Vec::new(), JoinSet::new());
-    for &task in &tasks {
-        let (end, ended) = watch::channel(!follows || task.is_terminal());
-        let label = (count > 1).then(|| label(&task.id));
-        let copy = print_task(master.clone(), task.clone(), options.clone(), label, ended);
-        if follows {
-            ends.push((task.clone(), end));
-            copies.spawn(copy);
-            continue;
-        }
-
-        let copied = copy.await;
-        if count == 1 {
-            return copied;
-        }
-        unreadable_count += usize::from(copied.is_err());
-        report(copied)?;
-    }
-    if unreadable_count > 0 {
-        bail!("the output of {unreadable_count} of {count} tasks can't be read");
-    }
-
-    let copied = async {
-        while let Some(copied) = copies.join_next().await {
-            let copied = copied?;
-            if count == 1 {
-                return copied;
-            }
-            report(copied)?;
-        }
-        anyhow::Ok(())
+    let tasks = find_all(&all_tasks, target)?;
+    let sources = |listed: &[Task]| -> Vec<Source> {
+        let current_source = |task: &&Task| {
+            let is_same = |other: &&Task| other.id == task.id && other.framework_id == task.framework_id;
+            // A task that the master no longer knows terminated long ago.
+            let runs = listed.iter().rfind(is_same).is_some_and(|current| !current.is_terminal());
+            source(master, task, runs, options.clone(), (tasks.len() > 1).then(|| label(&task.id)))
+        };
+        tasks.iter().map(current_source).collect()
     };
-    tokio::select! {
-        copied = copied => copied,
-        ended = wait_for_ends(master, &ends) => ended,
+    if !options.follows {
+        return print_all(sources(&all_tasks), "tasks").await;
     }
+
+    let mut first_listing = Some(sources(&all_tasks));
+    follow(async || match first_listing.take() {
+        Some(listing) => Ok((listing, End::AfterThese(()))),
+        None => Ok((sources(&master.tasks().await?), End::AfterThese(()))),
+    })
+    .await
 }
 
 /// Prints the stored output of a service of which the master knows no task.
@@ -176,35 +154,21 @@ fn workloads(all_tasks: &[Task], target: &str, stack: &str) -> Option<LogQuery> 
     is_app.then(|| LogQuery { app: Some(task_app.to_string()), ..LogQuery::default() })
 }
 
-/// Prints the output of a task until it has `ended`. `label` is written before each line.
-pub(crate) async fn print_task(
-    master: Master,
-    task: Task,
+/// The output of a task. `label` is written before each line.
+pub(crate) fn source(
+    master: &Master,
+    task: &Task,
+    runs: bool,
     options: LogOptions,
     label: Option<String>,
-    ended: watch::Receiver<bool>,
-) -> anyhow::Result<()> {
-    let Task { id, executor_id, framework_id, slave_id, .. } = &task;
-    let executor = if executor_id.is_empty() { id } else { executor_id };
-    let sandbox = Sandbox::of_task(master.agent(slave_id).await?, framework_id, executor, id);
-    options.print(id, sandbox, label, ended).await
-}
-
-/// Reports the termination of each task through its channel. Returns only if the master has not responded for a minute.
-async fn wait_for_ends(master: &Master, tasks: &[(Task, watch::Sender<bool>)]) -> anyhow::Result<()> {
-    let mut tick = tokio::time::interval(POLL_INTERVAL);
-    let mut outage = Outage::default();
-    loop {
-        tick.tick().await;
-        let Some(listed_tasks) = outage.tolerate(master.tasks().await)? else { continue };
-        for (task, end) in tasks {
-            let is_same = |listed: &&Task| listed.id == task.id && listed.framework_id == task.framework_id;
-            // A task that the master no longer knows terminated long ago.
-            let is_over = listed_tasks.iter().rev().find(is_same).is_none_or(Task::is_terminal);
-            // Notifies the reader only when the task goes from running to terminated.
-            end.send_if_modified(|ended| !std::mem::replace(ended, is_over) && is_over);
-        }
-    }
+) -> Source {
+    let (master, Task { id, executor_id, framework_id, slave_id, .. }) = (master.clone(), task.clone());
+    // A task's id is unique only in its framework.
+    Source::new(format!("{framework_id}/{id}"), runs, |ended| async move {
+        let executor = if executor_id.is_empty() { &id } else { &executor_id };
+        let sandbox = Sandbox::of_task(master.agent(&slave_id).await?, &framework_id, executor, &id);
+        options.print(&id, sandbox, label, ended).await
+    })
 }
 
 #[cfg(test)]
