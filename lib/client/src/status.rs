@@ -100,14 +100,6 @@ pub struct Certificate {
     pub until: u64,
 }
 
-/// Formats a number of seconds with one unit, rounded down.
-pub fn span(seconds: u64) -> String {
-    let units = [(DAY, "days"), (3600, "hours"), (60, "minutes")];
-    // The largest unit that fits at least twice, so only seconds need a singular.
-    let (size, unit) = units.into_iter().find(|(size, _)| seconds >= 2 * size).unwrap_or((1, "seconds"));
-    format!("{} {}", seconds / size, if seconds == 1 { "second" } else { unit })
-}
-
 /// Whether a ZooKeeper server in this state counts towards the quorum.
 pub fn is_serving(state: &str) -> bool {
     ["leader", "follower"].contains(&state)

@@ -9,7 +9,8 @@ use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
 use crate::terminal;
 
-pub use client::text::{bytes, mebibytes, plain, visible};
+pub use client::text::{plain, visible};
+pub use model::size::{rounded_bytes as bytes, rounded_megabytes as mebibytes};
 
 /// A column is never cut below this width.
 const MIN_COLUMN: usize = 8;
@@ -243,12 +244,5 @@ mod tests {
         let broken = || io::Error::from(io::ErrorKind::BrokenPipe);
         assert!(is_closed_pipe(&anyhow::Error::new(mark_closed(broken())).context("cannot write")));
         assert!(!is_closed_pipe(&anyhow::Error::new(broken()).context("no answer")));
-    }
-
-    #[test]
-    fn sizes_are_formatted_in_binary_units() {
-        assert_eq!(bytes(999), "999 B");
-        assert_eq!(bytes(1234), "1.2 KiB");
-        assert_eq!([bytes(0), bytes(96 << 20), mebibytes(1536.0)], ["0 B", "96 MiB", "1.5 GiB"]);
     }
 }

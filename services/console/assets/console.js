@@ -17,8 +17,8 @@
   // Times are counted from the server's clock (data-now), not from the browser's.
   let skew = Date.parse(root.dataset.now) - Date.now();
   const words = ms => {
-    const s = Math.abs(ms) / 1000;
-    return s < 60 ? `${Math.round(s)} s` : s < 5400 ? `${Math.round(s / 60)} min` : s < 129600 ? `${Math.round(s / 3600)} h` : `${Math.round(s / 86400)} d`;
+    const s = Math.floor(Math.abs(ms) / 1000), count = (size, unit) => `${Math.floor(s / size)} ${unit}`;
+    return s >= 172800 ? count(86400, "days") : s >= 7200 ? count(3600, "hours") : s >= 120 ? count(60, "minutes") : count(1, s === 1 ? "second" : "seconds");
   };
   const tick = () => {
     for (const el of $$("time[datetime]:not([data-clock], [datetime=''])")) {

@@ -1,5 +1,7 @@
 //! Formats amounts of resources for display.
 
+pub use model::size::rounded_megabytes as megabytes;
+
 /// Formats a number with at most three decimals, and with commas from 10,000 on.
 pub fn number(value: f64) -> String {
     let text = format!("{value:.3}");
@@ -32,19 +34,12 @@ pub fn counted(value: usize, singular: &str, plural: &str) -> String {
     format!("{} {}", count(value), if value == 1 { singular } else { plural })
 }
 
-/// Formats memory or disk, given in MB.
-pub fn megabytes(value: f64) -> String {
-    let (amount, unit) = if value >= 1024.0 { (value / 1024.0, "GiB") } else { (value, "MiB") };
-    format!("{} {unit}", number(one_decimal(amount)))
-}
-
 /// `49 of 60 GiB`
 pub fn megabytes_of(part: f64, whole: f64) -> String {
     let (unit, size) = if whole < 1024.0 { ("MiB", 1.0) } else { ("GiB", 1024.0) };
     let [rounded_part, rounded_whole] = [part, whole].map(|amount| one_decimal(amount / size));
     // A small non-zero amount must not be shown as 0.
-    let used =
-        if part > 0.0 && rounded_part <= 0.0 { bytes(part * 1024.0 * 1024.0) } else { number(rounded_part) };
+    let used = if part > 0.0 && rounded_part <= 0.0 { megabytes(part) } else { number(rounded_part) };
     format!("{used} of {} {unit}", number(rounded_whole))
 }
 
@@ -55,15 +50,7 @@ pub fn number_of(part: f64, whole: f64) -> String {
 
 /// Formats a size in bytes.
 pub fn bytes(value: f64) -> String {
-    if value < 1024.0 { format!("{value:.0} B") } else { sized(value / 1024.0) }
-}
-
-/// Formats a size given in KiB, in the largest fitting unit up to GiB.
-fn sized(kilobytes: f64) -> String {
-    if kilobytes < 1024.0 {
-        return format!("{} KiB", number(one_decimal(kilobytes)));
-    }
-    megabytes(kilobytes / 1024.0)
+    megabytes(value / f64::from(1 << 20))
 }
 
 fn one_decimal(value: f64) -> f64 {
@@ -95,10 +82,6 @@ mod tests {
             "0 2.5 16 0.001 1105 31,204"
         );
         assert_eq!((count(9_999), count(100_000)), ("9999".to_owned(), "100,000".to_owned()));
-        assert_eq!(
-            [64.0, 1024.0, 1536.0, 126_976.0].map(megabytes).join(", "),
-            "64 MiB, 1 GiB, 1.5 GiB, 124 GiB"
-        );
         assert_eq!(megabytes_of(512.0, 2048.0), "0.5 of 2 GiB");
         let little = [(0.0, 2048.0), (0.3125, 2048.0), (40.0, 2048.0), (0.5, 32.0)];
         assert_eq!(

@@ -71,7 +71,7 @@ impl Status {
     }
 }
 
-/// A relative time: `31 min ago`, or only `31 min` in a column with a heading.
+/// A relative time: `31 minutes ago`, or only `31 minutes` in a column with a heading.
 #[derive(Clone, Debug, Template)]
 #[template(
     ext = "html",
@@ -263,7 +263,7 @@ mod tests {
     #[test]
     fn times_include_a_machine_readable_value() {
         let time = Time::ago(1_794_476_527.0, 1_794_476_587.0 + 60.0).to_string();
-        assert_eq!(time, r#"<time datetime="2026-11-12T09:42:07Z">2 min ago</time>"#);
-        assert!(Time::age(0.0, 5.0).to_string().contains(" data-age>5 s<"));
+        assert_eq!(time, r#"<time datetime="2026-11-12T09:42:07Z">2 minutes ago</time>"#);
+        assert!(Time::age(0.0, 5.0).to_string().contains(" data-age>5 seconds<"));
     }
 }

@@ -4,7 +4,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use model::Timestamp;
-use model::time::parse_millis;
+use model::time::{parse_millis, rounded_duration};
 
 /// Seconds since the epoch.
 pub fn now() -> f64 {
@@ -27,17 +27,10 @@ pub fn parse(text: &str) -> Option<f64> {
     parse_millis(text).map(|millis| Timestamp::from_micros(millis * 1000).as_secs_f64())
 }
 
-/// Formats a duration: `31 min`
+/// Formats a duration: `31 minutes`
+#[allow(clippy::cast_sign_loss)]
 pub fn words(seconds: f64) -> String {
-    let seconds = seconds.abs();
-    // Minutes last up to 90, and hours up to 36.
-    let (amount, unit) = match seconds {
-        s if s < 60.0 => (s, "s"),
-        s if s < 5400.0 => (s / 60.0, "min"),
-        s if s < 129_600.0 => (s / 3600.0, "h"),
-        s => (s / 86_400.0, "d"),
-    };
-    format!("{amount:.0} {unit}")
+    rounded_duration(seconds.abs() as u64)
 }
 
 #[cfg(test)]
@@ -60,11 +53,5 @@ mod tests {
             assert_eq!(parse(bad), None, "{bad}");
         }
         assert_eq!(iso(f64::NAN).len() + iso(f64::INFINITY).len(), 40);
-    }
-
-    #[test]
-    fn times_are_described_briefly() {
-        let words = [4.0, 59.0, 90.0, 5399.0, 7200.0, 200_000.0, -30.0].map(words);
-        assert_eq!(words.join(", "), "4 s, 59 s, 2 min, 90 min, 2 h, 2 d, 30 s");
     }
 }

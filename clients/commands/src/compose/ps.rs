@@ -26,7 +26,6 @@ use super::services::{Services, job_name};
 use super::{format_argument, is_json, redundant, services_argument, switch, with_clients};
 use crate::run::outcome::parse_code;
 use crate::stack::ServerFlags;
-use crate::task::table::rounded_duration;
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<ServerFlags>();
 
@@ -97,7 +96,9 @@ impl Row {
             return Row { state, status: status.to_owned(), ..self };
         }
         let health = if app.health_checks.is_empty() { "" } else { health(app, instance) };
-        let age = rounded_duration(jiff::Timestamp::now().duration_since(started).as_secs_f64().max(0.0));
+        let age = model::time::short_duration(
+            jiff::Timestamp::now().duration_since(started).as_secs().try_into().unwrap_or(0),
+        );
         let mut status = if health.is_empty() { format!("Up {age}") } else { format!("Up {age} ({health})") };
         if app.progress.awaiting_ports.contains(&instance.id) {
             status.push_str(", gets no requests until its port is open");

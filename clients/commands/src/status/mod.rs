@@ -11,7 +11,7 @@ use std::process::ExitCode;
 use anyhow::anyhow;
 use authority::{Ensemble, Storage};
 use clap::{ArgMatches, Command};
-use client::status::{NOTIFY_TEST_PATH, ReceiverTest, STATUS_PATH, Status, TestOutcome, is_serving, span};
+use client::status::{NOTIFY_TEST_PATH, ReceiverTest, STATUS_PATH, Status, TestOutcome, is_serving};
 use command_line::cluster_api::{ClusterApi, ClusterApiFlags, NoCluster};
 use command_line::connection::{ChronosFlag, Connection, MarathonFlag, MasterFlag};
 use command_line::flags::{FlagSet, Flags};
@@ -22,6 +22,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use model::problems::ProblemKind;
 use model::problems::{Problem, Severity, Subject};
+use model::time::rounded_duration;
 use serde_json::json;
 
 model::flags! {
@@ -192,12 +193,12 @@ fn summary(status: &Status) -> Vec<String> {
 
     let agents = status.agents.map(|agents| format!("{} of {} ready", agents.ready, agents.total));
     let certificate = status.next_certificate.as_ref().map(|certificate| {
-        let remaining = span(certificate.until.saturating_sub(status.time));
+        let remaining = rounded_duration(certificate.until.saturating_sub(status.time));
         format!("valid for at least {remaining} ({})", certificate.address)
     });
     let backup = status.last_backup.as_ref().map(|backup| {
-        let schedule = backup.interval.map(|seconds| format!(", every {}", span(seconds)));
-        let age = span(status.time.saturating_sub(backup.time));
+        let schedule = backup.interval.map(|seconds| format!(", every {}", rounded_duration(seconds)));
+        let age = rounded_duration(status.time.saturating_sub(backup.time));
         format!("{age} ago on {}{}", backup.server, schedule.unwrap_or_default())
     });
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use api::published::PUBLISH_LABEL;
 use client::{Agent, Task};
 use command_line::print::TextTable;
+use model::Timestamp;
 
 use super::names::names;
 
@@ -38,18 +39,9 @@ pub(super) fn table(tasks: &[&Task], agents: &[Agent], now: f64, is_wide: bool) 
 fn age(task: &Task, now: f64) -> String {
     let times = task.statuses.iter().filter_map(|status| status.timestamp);
     let Some(begin) = times.min_by(f64::total_cmp) else { return "-".to_owned() };
-    rounded_duration((now - begin).max(0.0))
-}
-
-/// Seconds in a single unit.
-pub(crate) fn rounded_duration(seconds: f64) -> String {
-    let (size, unit) = match seconds {
-        s if s < 120.0 => (1.0, 's'),
-        s if s < 7200.0 => (60.0, 'm'),
-        s if s < 172_800.0 => (3600.0, 'h'),
-        _ => (86_400.0, 'd'),
-    };
-    format!("{:.0}{unit}", (seconds / size).floor())
+    model::time::short_duration(
+        Timestamp::from_secs_f64(now).since(Timestamp::from_secs_f64(begin)).as_secs(),
+    )
 }
 
 /// Published or host ports with the container ports that they lead to: `8000->80, 31001->53/udp`.

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use client::text::bytes;
 use client::{App, Marathon, Registration, decoration};
 use model::image_pull::unpinned;
+use model::size::rounded_bytes;
 use tokio::sync::OnceCell;
 
 use crate::logic::health::status;
@@ -33,6 +33,6 @@ impl Pulls {
         let pull = instance.tasks().iter().find_map(|task| pending.pull_of(&task.id))?;
         // Rounded down to tens, so that there are at most ten messages.
         let percent = pull.done.saturating_mul(10) / pull.total * 10;
-        Some(format!("pulling {}: {percent} % of {}", unpinned(&pull.image), bytes(pull.total)))
+        Some(format!("pulling {}: {percent} % of {}", unpinned(&pull.image), rounded_bytes(pull.total)))
     }
 }

@@ -65,7 +65,7 @@ fn describe(backup: &Backup) -> String {
     format!(
         "--backup={:.8} ({}, {} old)",
         backup.id,
-        client::text::bytes(backup.bytes),
+        model::size::rounded_bytes(backup.bytes),
         age(backup.time_ms / 1000)
     )
 }

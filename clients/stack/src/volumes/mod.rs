@@ -132,5 +132,5 @@ pub struct Host {
 /// The age of a time in seconds since the epoch.
 pub fn age(time: u64) -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    client::status::span(now.saturating_sub(time))
+    model::time::rounded_duration(now.saturating_sub(time))
 }

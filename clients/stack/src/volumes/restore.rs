@@ -44,7 +44,7 @@ impl Choice {
         let backup = list.choose(selector, current, volumes)?;
 
         let backup_age = age(backup.time_ms / 1000);
-        let size = client::text::bytes(backup.bytes);
+        let size = model::size::rounded_bytes(backup.bytes);
         progress::note(visible(&format!(
             "{volume}: the backup {:.8} is {backup_age} old, and has {size}",
             backup.id

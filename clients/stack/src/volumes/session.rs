@@ -71,8 +71,12 @@ impl Meter {
     pub fn show(&self, bytes: u64, total: u64) {
         let amount = match (bytes, total) {
             (0, 0) => "waiting".to_owned(),
-            (_, 0) => client::text::bytes(bytes),
-            _ => format!("{} of about {}", client::text::bytes(bytes), client::text::bytes(total.max(bytes))),
+            (_, 0) => model::size::rounded_bytes(bytes),
+            _ => format!(
+                "{} of about {}",
+                model::size::rounded_bytes(bytes),
+                model::size::rounded_bytes(total.max(bytes))
+            ),
         };
         progress::report(progress::Progress::Copying { volume: self.0.clone(), amount });
     }
@@ -145,7 +149,7 @@ impl Session {
         let text = format!(
             "backed up {}: {}, paused for {:.1} s",
             saved.join(", "),
-            client::text::bytes(done.total),
+            model::size::rounded_bytes(done.total),
             done.pause_secs
         );
         Ok((done, visible(&text)))

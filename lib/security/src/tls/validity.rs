@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use model::time::rounded_duration;
 use rustls::pki_types::{CertificateDer, UnixTime};
 
 use super::{TlsError, pem};
@@ -37,11 +38,11 @@ impl Validity {
     pub fn warning(self, now: u64) -> Option<String> {
         let warning_time = ((self.until - self.from) / WARNING_FRACTION).min(MAX_WARNING_TIME);
         if now < self.from {
-            Some(format!("is not valid for another {}", span(self.from - now)))
+            Some(format!("is not valid for another {}", rounded_duration(self.from - now)))
         } else if now > self.until {
-            Some(format!("expired {} ago", span(now - self.until)))
+            Some(format!("expired {} ago", rounded_duration(now - self.until)))
         } else if self.until - now < warning_time {
-            Some(format!("expires in {}", span(self.until - now)))
+            Some(format!("expires in {}", rounded_duration(self.until - now)))
         } else {
             None
         }
@@ -51,16 +52,6 @@ impl Validity {
     fn pause(self) -> Duration {
         let interval = (self.until - self.from) / WARNING_FRACTION / 4;
         Duration::from_secs(interval.clamp(MIN_INTERVAL, MAX_INTERVAL))
-    }
-}
-
-/// Formats a duration in the largest unit of which there are at least two, rounded down.
-fn span(seconds: u64) -> String {
-    match seconds {
-        0..120 => format!("{seconds} s"),
-        120..7200 => format!("{} min", seconds / 60),
-        7200..172_800 => format!("{} h", seconds / 3600),
-        _ => format!("{} days", seconds / 86_400),
     }
 }
 
@@ -134,10 +125,10 @@ mod tests {
         assert_eq!(of(365, 13 * DAY + 5).unwrap(), "expires in 13 days");
         // A certificate for one day is renewed every few hours.
         assert_eq!(of(1, 3 * 3600), None);
-        assert_eq!(of(1, 2 * 3600).unwrap(), "expires in 2 h");
+        assert_eq!(of(1, 2 * 3600).unwrap(), "expires in 2 hours");
         let validity = Validity { from: 1000, until: 5000 };
-        assert_eq!(validity.warning(400).unwrap(), "is not valid for another 10 min");
-        assert_eq!(validity.warning(5000).unwrap(), "expires in 0 s");
-        assert_eq!(validity.warning(5001).unwrap(), "expired 1 s ago");
+        assert_eq!(validity.warning(400).unwrap(), "is not valid for another 10 minutes");
+        assert_eq!(validity.warning(5000).unwrap(), "expires in 0 seconds");
+        assert_eq!(validity.warning(5001).unwrap(), "expired 1 second ago");
     }
 }

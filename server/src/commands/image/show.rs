@@ -49,12 +49,7 @@ fn short(digest: &str) -> String {
 
 fn ago(time: SystemTime) -> String {
     let age = SystemTime::now().duration_since(time).unwrap_or_default().as_secs();
-    match age {
-        0..120 => format!("{age} s ago"),
-        120..7200 => format!("{} min ago", age / 60),
-        7200..172_800 => format!("{} h ago", age / 3600),
-        _ => format!("{} days ago", age / 86400),
-    }
+    format!("{} ago", model::time::rounded_duration(age))
 }
 
 fn seconds(time: SystemTime) -> u64 {

@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use authority::encryption::{Stage, tunnel_address};
-use client::status::{DAY, is_serving, span};
+use client::status::{DAY, is_serving};
 use cluster::{Backup, Ensemble, HostInfo, HostKind, Rehearsal, Server, Storage};
 use model::overview::Agent;
 use model::problems::{Problem, ProblemKind, ProblemList, Subject};
+use model::time::rounded_duration;
 
 use super::components::Component;
 use super::probe::{Facts, Listing, Probe};
@@ -351,7 +352,7 @@ fn no_ready_agent(facts: &Facts, other_problems: &[Problem]) -> Option<Problem> 
 fn of_certificate(host: &HostInfo, now: u64) -> Option<Problem> {
     let expiry = match host.certificate_until.checked_sub(now) {
         Some(left) if left >= MIN_CERTIFICATE_VALIDITY => return None,
-        Some(left) => format!("expires in {}", span(left)),
+        Some(left) => format!("expires in {}", rounded_duration(left)),
         None => "has expired".to_owned(),
     };
     let cause = format!("its certificate for {} {expiry}", host.address);
@@ -378,5 +379,6 @@ fn of_backup(backup: Option<&Backup>, hosts: &[HostInfo], now: u64) -> Option<Pr
         Some(_) => format!("its schedule is failing, see {LOG} on {}", backup.server),
         None => BACKUP_REMEDY.to_owned(),
     };
-    (age > max_backup_age(backup)).then(|| overdue(&format!("the last backup is {} old", span(age)), &remedy))
+    (age > max_backup_age(backup))
+        .then(|| overdue(&format!("the last backup is {} old", rounded_duration(age)), &remedy))
 }

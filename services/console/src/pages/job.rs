@@ -203,9 +203,13 @@ mod tests {
         ]});
         let history = serde_json::from_value(history).unwrap();
         let html = JobPage::new(frame(), &job, history, "F", 60.0).render().unwrap();
-        for text in
-            ["/ui/task/F/ct%3A1", "30 s", "Missed, 3 runs", "no agent had enough resources", "Switch on"]
-        {
+        for text in [
+            "/ui/task/F/ct%3A1",
+            "30 seconds",
+            "Missed, 3 runs",
+            "no agent had enough resources",
+            "Switch on",
+        ] {
             assert!(html.contains(text), "{text}: {html}");
         }
         assert!(!html.contains(evil), "{html}");

@@ -185,9 +185,13 @@ mod tests {
         });
         let jobs = serde_json::from_value(jobs).unwrap();
         let html = JobsPage::new(frame(), &jobs, "", "", 60.0).render().unwrap();
-        for text in
-            ["Failed 3 times", "every 15 min", "in 2 min", "1 succeeded, 2 failed", "about 00:03 to 00:05"]
-        {
+        for text in [
+            "Failed 3 times",
+            "every 15 min",
+            "in 2 minutes",
+            "1 succeeded, 2 failed",
+            "about 00:03 to 00:05",
+        ] {
             assert!(html.contains(text), "{text}: {html}");
         }
         assert!(!html.contains(evil), "{html}");

@@ -14,6 +14,7 @@ use images::{
     DownloadError, DownloadEvent, Downloader, Fence, UnpackError, UnpackLimits, host_files, open_dir_below,
     unpack_files, unpack_gzip,
 };
+use model::size::rounded_bytes;
 use runtime::HostUser;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, openat, renameat, statvfs, unlinkat};
 use rustix::io::Errno;
@@ -24,7 +25,7 @@ use super::super::sandbox::Sandbox;
 use super::cache::{Cache, Key};
 use super::item::{FileAction, Item, Source};
 use super::local::{self, copy};
-use super::log::{Log, megabytes};
+use super::log::Log;
 use crate::config::Fetcher;
 
 const DEFAULT_MODE: u32 = 0o644;
@@ -150,7 +151,7 @@ impl Job {
             DownloadError::TooLarge { limit } => self.0.too_large(limit),
             error => model::error_chain(&error),
         })?;
-        self.0.log.write(&format!("Downloaded {}", megabytes(size)));
+        self.0.log.write(&format!("Downloaded {}", rounded_bytes(size)));
         Ok(file)
     }
 
@@ -265,7 +266,7 @@ impl Work {
             unpack_files(file, &self.target.sandbox.safe_path(), self.limits(size)?, &|| self.is_cancelled());
         let unpacked = unpacked.map_err(|error| describe_error(&error))?;
         self.use_quota(unpacked.bytes);
-        let size = megabytes(unpacked.bytes);
+        let size = rounded_bytes(unpacked.bytes);
         self.log.write(&format!("Unpacked {} files and directories, {size}", unpacked.entries));
         Ok(())
     }
@@ -279,7 +280,7 @@ impl Work {
         let name = item.unpacked_name();
         self.move_to_sandbox(&unpacked_path, &name, DEFAULT_MODE)?;
         self.use_quota(unpacked_bytes);
-        self.log.write(&format!("Unpacked {}, {}", name.display(), megabytes(unpacked_bytes)));
+        self.log.write(&format!("Unpacked {}, {}", name.display(), rounded_bytes(unpacked_bytes)));
         Ok(())
     }
 
@@ -296,7 +297,7 @@ impl Work {
     fn too_large(&self, free_bytes: u64) -> String {
         let is_quota = self.quota.load(Ordering::Relaxed) == free_bytes;
         let limiter = if is_quota { "the task's disk quota" } else { "the agent's disk" };
-        format!("it is larger than the {} that {limiter} has left", megabytes(free_bytes))
+        format!("it is larger than the {} that {limiter} has left", rounded_bytes(free_bytes))
     }
 
     /// Moves a complete file into the sandbox.

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use images::DownloadEvent;
 use locking::lock;
+use model::size::rounded_bytes;
 
 /// Interval between lines about the progress of a download.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -48,18 +49,10 @@ impl Log {
             DownloadEvent::Progress { got, total } => {
                 if lock(&self.last_line).elapsed() >= PROGRESS_INTERVAL {
                     let total_suffix =
-                        total.map(|total| format!(" of {}", megabytes(total))).unwrap_or_default();
-                    self.write(&format!("Downloaded {}{total_suffix}", megabytes(*got)));
+                        total.map(|total| format!(" of {}", rounded_bytes(total))).unwrap_or_default();
+                    self.write(&format!("Downloaded {}{total_suffix}", rounded_bytes(*got)));
                 }
             }
         }
-    }
-}
-
-/// Formats bytes for users.
-pub(super) fn megabytes(bytes: u64) -> String {
-    match bytes {
-        0..1_048_576 => format!("{} KB", bytes.div_ceil(1024)),
-        _ => format!("{} MB", bytes >> 20),
     }
 }
