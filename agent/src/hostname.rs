@@ -53,10 +53,10 @@ fn is_loopback(name: &str) -> bool {
 /// Chooses the agent's host name; `--hostname` always wins. `registered` is the name in its checkpoint.
 pub(crate) async fn choose(config: &Config, registered: Option<&str>) -> String {
     let ip = config.endpoint().ip();
-    let default_name = match (&config.hostname, config.host_ip) {
+    let default_name = match (&config.listen.hostname, config.host_ip) {
         (Some(name), _) => return name.clone(),
         (None, Some(ip)) => return ip.to_string(),
-        (None, None) if config.hostname_lookup => {
+        (None, None) if config.listen.hostname_lookup => {
             address::name_of(ip).await.unwrap_or_else(|| ip.to_string())
         }
         (None, None) => ip.to_string(),

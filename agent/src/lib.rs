@@ -38,10 +38,10 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use background::JoinHandle;
+use background::Daemon;
 use coordination::LeaderDetector;
 use model::{AgentId, Resources};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use wire::v1;
 
 pub use config::{
@@ -170,8 +170,7 @@ pub struct Running {
     registered: watch::Receiver<bool>,
     gone: watch::Receiver<bool>,
     shut_down: mpsc::Sender<()>,
-    stop: Option<oneshot::Sender<()>>,
-    task: JoinHandle<Result<(), AgentError>>,
+    daemon: Daemon<Result<(), AgentError>>,
 }
 
 impl Running {
@@ -203,24 +202,15 @@ impl Running {
 
     /// Waits until the agent stops: after [`Running::shut_down`], by the master's order, or because of a failure.
     pub async fn ended(&mut self) -> Result<(), AgentError> {
-        let joined = (&mut self.task).await;
+        let joined = self.daemon.ended().await;
         joined.map_err(|error| AgentError::Ended(format!("the agent's event loop failed: {error}")))?
     }
 
     /// Stops the agent. Tasks of frameworks with checkpointing run on, and the next start recovers them; others are
     /// killed.
     pub async fn stop(mut self) -> Result<(), AgentError> {
-        if let Some(stop) = self.stop.take() {
-            // The receiver is gone if the agent has stopped already; then `ended` returns the reason.
-            let _ = stop.send(());
-        }
+        self.daemon.request_stop();
         self.ended().await
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        self.task.abort();
     }
 }
 

@@ -27,10 +27,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use background::JoinHandle;
+use background::Daemon;
 use coordination::{HostPort, LeaderContender, LeaderDetector, Standalone};
 use model::MasterId;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 
 #[doc(hidden)]
 pub use api::endpoint_stream;
@@ -118,10 +118,9 @@ pub struct RunningMaster {
     address: SocketAddr,
     advertised: HostPort,
     id: MasterId,
-    stop: Option<oneshot::Sender<()>>,
     leading: watch::Receiver<bool>,
     service_metrics: Arc<service::ServiceMetrics>,
-    task: JoinHandle<Result<(), MasterError>>,
+    daemon: Daemon<Result<(), MasterError>>,
 }
 
 impl RunningMaster {
@@ -152,23 +151,14 @@ impl RunningMaster {
 
     /// Waits until the master stops, which it does by itself only after a failure.
     pub async fn wait_until_ended(&mut self) -> Result<(), MasterError> {
-        (&mut self.task).await.unwrap_or(Err(MasterError::Ended("task")))
+        self.daemon.ended().await.unwrap_or(Err(MasterError::Ended("task")))
     }
 
     /// Stops the master: closes streams and links, and gives running requests some seconds to finish. Returns the error
     /// if the master had failed before.
     pub async fn stop(mut self) -> Result<(), MasterError> {
-        if let Some(stop) = self.stop.take() {
-            // There is no receiver if the master has stopped by itself. Then the result below has the reason.
-            let _ = stop.send(());
-        }
+        self.daemon.request_stop();
         self.wait_until_ended().await
-    }
-}
-
-impl Drop for RunningMaster {
-    fn drop(&mut self) {
-        self.task.abort();
     }
 }
 

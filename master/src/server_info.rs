@@ -59,14 +59,14 @@ fn is_uncertified(config: &Config, name: &str, ip: IpAddr) -> bool {
 impl ServerInfo {
     /// Collects the information. This may query DNS.
     pub async fn new(config: Config, id: MasterId, bound: SocketAddr, started: Moment) -> ServerInfo {
-        let ip = match config.advertise_ip {
+        let ip = match config.listen.advertise_ip {
             Some(ip) => ip,
             None => toward_others(&config, advertised_ip(bound.ip())).await,
         };
-        let port = config.advertise_port.unwrap_or(bound.port());
-        let hostname = match &config.hostname {
+        let port = config.listen.advertise_port.unwrap_or(bound.port());
+        let hostname = match &config.listen.hostname {
             Some(name) => name.clone(),
-            None if config.hostname_lookup => {
+            None if config.listen.hostname_lookup => {
                 let name = name_of(ip).await.filter(|name| !is_uncertified(&config, name, ip));
                 name.unwrap_or_else(|| ip.to_string())
             }
@@ -76,7 +76,10 @@ impl ServerInfo {
             id,
             ip,
             port,
-            address: HostPort { host: config.hostname.clone().unwrap_or_else(|| ip.to_string()), port },
+            address: HostPort {
+                host: config.listen.hostname.clone().unwrap_or_else(|| ip.to_string()),
+                port,
+            },
             hostname,
             started,
             config,

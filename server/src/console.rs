@@ -63,7 +63,7 @@ pub fn of_master(
     web_console::pages(ConsoleSettings {
         cluster_service: None,
         view: None,
-        port: config.port,
+        port: config.listen.port,
         is_encrypted: config.tls.is_some(),
         host: ConsoleHost::Cluster,
         cluster: config.cluster.clone().unwrap_or_default(),

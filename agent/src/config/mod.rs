@@ -12,7 +12,7 @@ use model::flags::{BadFlag, FlagValue as _, FlagValues, Setting};
 use model::size::parse_bytes;
 use security::access::Acls;
 use security::{GuardFlags, GuardSettings, TlsSettings};
-use serving::address::{hostname_flag, listen_ip};
+use serving::address::{ListenAddress, hostname_flag, listen_ip};
 use serving::audit::AuditSettings;
 use serving::client_limits::RateLimits;
 use wire::v1;
@@ -67,16 +67,7 @@ pub enum Recover {
 
 #[derive(Clone, Debug)]
 pub struct Config {
-    pub ip: IpAddr,
-    /// Port to listen on; 0 takes any free one.
-    pub port: u16,
-    /// Address to advertise, if not the one listened on.
-    pub advertise_ip: Option<IpAddr>,
-    /// Port to advertise, if not the one listened on.
-    pub advertise_port: Option<u16>,
-    pub hostname: Option<String>,
-    /// Look up the host name if none is given.
-    pub hostname_lookup: bool,
+    pub listen: ListenAddress,
     pub mesos_naming: MesosNaming,
     /// Address of tasks in the host's network, if not the one listened on. `tepui dev` sets it: its agents listen on
     /// loopback addresses, at which containers don't reach their host.
@@ -214,7 +205,7 @@ pub struct Config {
 impl Config {
     /// The advertised address, which defaults to the one that the agent listens on.
     pub(crate) fn endpoint(&self) -> SocketAddr {
-        SocketAddr::new(self.advertise_ip.unwrap_or(self.ip), self.advertise_port.unwrap_or(self.port))
+        self.listen.endpoint()
     }
 
     /// The directory of the image store.
@@ -248,15 +239,9 @@ impl Config {
 
         let limits = container_limits::limits(flags, &isolators)?;
         let by_flag = container_limits::limits_by_flag(flags, &limits);
-        let exposure = "read the files of all tasks and run commands in them";
 
         Ok(Config {
-            ip: listen_ip(&flags.ip, &flags.insecure, is_guarded, exposure)?,
-            port: flags.port.get()?,
-            advertise_ip: flags.advertise_ip.get()?,
-            advertise_port: flags.advertise_port.get()?,
-            hostname: hostname_flag(&flags.hostname, "a1.example.com")?,
-            hostname_lookup: flags.hostname_lookup.get()?,
+            listen: listen(flags, is_guarded)?,
             mesos_naming: MesosNaming::from_flags(flags, false)?,
             host_ip: None,
             local_registry: None,
@@ -330,6 +315,18 @@ impl Config {
             external_log_file: flags.external_log_file.get()?,
         })
     }
+}
+
+fn listen(flags: &Flags, is_guarded: bool) -> Result<ListenAddress, BadFlag> {
+    let exposure = "read the files of all tasks and run commands in them";
+    Ok(ListenAddress {
+        ip: listen_ip(&flags.ip, &flags.insecure, is_guarded, exposure)?,
+        port: flags.port.get()?,
+        advertise_ip: flags.advertise_ip.get()?,
+        advertise_port: flags.advertise_port.get()?,
+        hostname: hostname_flag(&flags.hostname, "a1.example.com")?,
+        hostname_lookup: flags.hostname_lookup.get()?,
+    })
 }
 
 fn warn_of_ignored(ignored_isolators: &[&str]) {

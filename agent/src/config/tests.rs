@@ -14,7 +14,7 @@ pub(crate) fn with(pairs: &[(&str, &str)]) -> Result<Config, BadFlag> {
 #[test]
 fn defaults_are_usable() {
     let config = with(&[]).unwrap();
-    assert_eq!((config.ip.to_string().as_str(), config.port), ("127.0.0.1", 5051));
+    assert_eq!((config.listen.ip.to_string().as_str(), config.listen.port), ("127.0.0.1", 5051));
     assert_eq!(config.isolation, crate::isolation::parse("cgroups,namespaces").unwrap().runtime);
     assert_eq!(config.sandbox_directory, Path::new("/mnt/mesos/sandbox"));
     assert_eq!(config.shutdown_grace, Duration::from_secs(5));

@@ -42,13 +42,13 @@ impl HttpServer {
 
 /// Binds the address, and returns it with its real port. Completes the configured addresses.
 pub(super) fn listen(config: &mut Config) -> Result<(TcpListener, SocketAddr), AgentError> {
-    let address = SocketAddr::new(config.ip, config.port);
+    let address = SocketAddr::new(config.listen.ip, config.listen.port);
     let refused = |source| AgentError::Listen { address, source };
-    let listener = server::listen(config.ip, config.port).map_err(refused)?;
+    let listener = server::listen(config.listen.ip, config.listen.port).map_err(refused)?;
     let bound = listener.local_addr().map_err(refused)?;
-    config.port = bound.port();
-    config.advertise_ip.get_or_insert_with(|| address::advertised_ip(bound.ip()));
-    config.advertise_port.get_or_insert(bound.port());
+    config.listen.port = bound.port();
+    config.listen.advertise_ip.get_or_insert_with(|| address::advertised_ip(bound.ip()));
+    config.listen.advertise_port.get_or_insert(bound.port());
     Ok((listener, bound))
 }
 
@@ -62,7 +62,7 @@ pub(super) fn open_api(
     let guard = RequestGuard::load(&config.guard)?;
     let policy = context.policy.clone();
     guard.authenticator().follow_record(move || Some(policy.now().grants));
-    guard.warn_of_listeners(config.ip, config.tls.as_ref());
+    guard.warn_of_listeners(config.listen.ip, config.tls.as_ref());
 
     let tls = config.tls.clone().map(ServerTls::load).transpose()?;
     let mut link_options = link_options(config)?;
@@ -78,8 +78,8 @@ pub(super) fn open_api(
     link_options.tunnels = Some(Tunnels::new(api.clone()));
 
     if let Some(network) = network {
-        if config.ip.is_loopback() {
-            let serving = serve_containers(api.clone(), tls.clone(), config.port, network.gateway());
+        if config.listen.ip.is_loopback() {
+            let serving = serve_containers(api.clone(), tls.clone(), config.listen.port, network.gateway());
             helpers.start_finite("executor API", serving);
         }
         let serving = serve_sockets(api.clone(), access, tls.clone(), network.executor_sockets());

@@ -325,8 +325,8 @@ async fn begin(
 
     tracing::info!(%address, "the agent is listening");
     let kept_alive = Box::new((helpers, kept_alive));
-    let task = background::spawn(live(driver, recovered, event_sources, server, kept_alive));
-    Ok(Running { address, agent_id, registered, gone, shut_down, stop: Some(stop), task })
+    let daemon = background::Daemon::spawn(stop, live(driver, recovered, event_sources, server, kept_alive));
+    Ok(Running { address, agent_id, registered, gone, shut_down, daemon })
 }
 
 /// Runs the event loop and the API until the loop exits. `kept_alive` is dropped last.
@@ -388,7 +388,7 @@ fn start_checkpoints(
 /// `--recover=cleanup`: destroys all earlier containers, removes the agent's id, and exits.
 fn cleanup(parts: Parts, recovered: Recovered, bound: SocketAddr, kept_alive: Box<dyn Send>) -> Running {
     let (shut_down, _) = mpsc::channel(1);
-    let task = background::spawn(async move {
+    let daemon = background::Daemon::spawn(oneshot::channel().0, async move {
         let _kept_alive = kept_alive;
         for container in recovered.containers.keys() {
             parts.containers.destroy(container);
@@ -404,8 +404,7 @@ fn cleanup(parts: Parts, recovered: Recovered, bound: SocketAddr, kept_alive: Bo
         registered: watch::channel(false).1,
         gone: watch::channel(false).1,
         shut_down,
-        stop: None,
-        task,
+        daemon,
     }
 }
 

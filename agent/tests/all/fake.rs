@@ -281,7 +281,7 @@ impl TestAgent {
         };
         let mut config = self.config_with(flags);
         // The same port at each start, because with another one it would be a different agent.
-        config.advertise_port = Some(5051);
+        config.listen.advertise_port = Some(5051);
         start_with(config, self.master.detector(), parts).await.unwrap()
     }
 }

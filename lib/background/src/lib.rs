@@ -8,6 +8,7 @@
 
 #![forbid(unsafe_code)]
 
+mod daemon;
 mod erased;
 mod join_set;
 mod loops;
@@ -19,6 +20,7 @@ use std::task::{Context, Poll};
 
 pub use tokio::task::{AbortHandle, JoinError};
 
+pub use daemon::Daemon;
 use erased::{AnyFuture, AnyOutput};
 pub use join_set::JoinSet;
 pub use loops::{Loops, ended_loops, run_blocking};

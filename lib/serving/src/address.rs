@@ -10,6 +10,29 @@ use model::flags::{BadFlag, Setting};
 /// Timeout for the DNS lookup that confirms a name.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Where a master or an agent listens, and what it advertises.
+#[derive(Clone, Debug)]
+pub struct ListenAddress {
+    pub ip: IpAddr,
+    /// 0 takes any free port.
+    pub port: u16,
+    /// Address to advertise, if not the one listened on.
+    pub advertise_ip: Option<IpAddr>,
+    /// Port to advertise, if not the one listened on.
+    pub advertise_port: Option<u16>,
+    /// Host name to advertise.
+    pub hostname: Option<String>,
+    /// Whether to look up a host name if none is given.
+    pub hostname_lookup: bool,
+}
+
+impl ListenAddress {
+    /// The advertised address, which defaults to the one listened on.
+    pub fn endpoint(&self) -> SocketAddr {
+        SocketAddr::new(self.advertise_ip.unwrap_or(self.ip), self.advertise_port.unwrap_or(self.port))
+    }
+}
+
 /// Reads `--ip`, the address to listen on. Other hosts may reach it only if all clients must authenticate (`is_guarded`)
 /// or with `--insecure`. `risk` completes the error message: what others could do.
 pub fn listen_ip(

@@ -20,7 +20,7 @@ use model::secrets::SecretPath;
 use security::access::Acls;
 use security::{GuardFlags, GuardSettings, TlsSettings};
 use serving::Pages;
-use serving::address::{hostname_flag, listen_ip};
+use serving::address::{ListenAddress, hostname_flag, listen_ip};
 use serving::audit::AuditSettings;
 use serving::client_limits;
 use serving::server::ServerLimits;
@@ -71,18 +71,7 @@ pub struct Config {
     /// Raises the priority of the event loop's thread, which calls this function when it starts. Without the function,
     /// or if it fails, the thread gets a lower nice value.
     pub raise_loop_priority: Option<fn() -> std::io::Result<()>>,
-    /// Address to listen on.
-    pub ip: IpAddr,
-    /// Port to listen on; 0 takes any free one.
-    pub port: u16,
-    /// Address to publish, if not the one listened on.
-    pub advertise_ip: Option<IpAddr>,
-    /// Port to publish, if not the one listened on.
-    pub advertise_port: Option<u16>,
-    /// Hostname to publish.
-    pub hostname: Option<String>,
-    /// Whether to look up a hostname if none is given.
-    pub hostname_lookup: bool,
+    pub listen: ListenAddress,
     /// TLS settings, if TLS is enabled.
     pub tls: Option<TlsSettings>,
     pub guard: GuardSettings,
@@ -177,12 +166,14 @@ impl Config {
             servers: None,
             secret_history: None,
             backup_target: tokio::sync::watch::Sender::default(),
-            ip,
-            port: flags.port.get()?,
-            advertise_ip,
-            advertise_port: flags.advertise_port.get()?,
-            hostname: hostname_flag(&flags.hostname, "m1.example.com")?,
-            hostname_lookup: flags.hostname_lookup.get()?,
+            listen: ListenAddress {
+                ip,
+                port: flags.port.get()?,
+                advertise_ip,
+                advertise_port: flags.advertise_port.get()?,
+                hostname: hostname_flag(&flags.hostname, "m1.example.com")?,
+                hostname_lookup: flags.hostname_lookup.get()?,
+            },
             tls,
             guard,
             audit: AuditSettings::from_flags(&flags.audit, work_dir.as_deref(), "master")?,
@@ -444,8 +435,8 @@ mod tests {
     #[test]
     fn defaults_match_mesos() {
         let config = with(&[]).unwrap();
-        assert_eq!(config.ip.to_string(), "127.0.0.1");
-        assert_eq!(config.port, 5050);
+        assert_eq!(config.listen.ip.to_string(), "127.0.0.1");
+        assert_eq!(config.listen.port, 5050);
         assert_eq!(config.registry, RegistryBackend::File("/var/lib/tepui".into()));
         assert_eq!(config.settings.agent_ping_timeout, Duration::from_secs(15));
         assert_eq!(config.settings.max_agent_ping_timeouts, 5);
@@ -465,7 +456,7 @@ mod tests {
         let range = |config: Config| config.settings.virtual_addresses.map(|range| range.to_string());
         assert_eq!(range(config.clone()).as_deref(), Some("11.0.0.0/8"));
         assert_eq!(range(with(&[("virtual_addresses", "none")]).unwrap()), None);
-        assert!(config.settings.root_submissions && config.hostname_lookup);
+        assert!(config.settings.root_submissions && config.listen.hostname_lookup);
         assert_eq!(with(&[("registry", "replicated_log")]).unwrap().registry, config.registry);
     }
 

@@ -90,13 +90,14 @@ pub fn start(
 ) -> BoxFuture<'static, Result<RunningMaster, MasterError>> {
     Box::pin(async move {
         let started = clock::now();
-        let listen_error = |source| MasterError::Listen { address: (config.ip, config.port).into(), source };
-        let listener = serving::server::listen(config.ip, config.port).map_err(listen_error)?;
+        let listen_error =
+            |source| MasterError::Listen { address: (config.listen.ip, config.listen.port).into(), source };
+        let listener = serving::server::listen(config.listen.ip, config.listen.port).map_err(listen_error)?;
         let address = listener.local_addr().map_err(listen_error)?;
 
         let tls = config.tls.clone().map(ServerTls::load).transpose()?;
         let guard = Arc::new(RequestGuard::load(&config.guard)?);
-        guard.warn_of_listeners(config.ip, config.tls.as_ref());
+        guard.warn_of_listeners(config.listen.ip, config.tls.as_ref());
         registry_secrets::check_keys(&config).map_err(security::GuardError::Secret)?;
         let store = leader_election::open_store(&config).await?;
 
@@ -153,7 +154,7 @@ pub fn start(
             handle,
             leading,
         };
-        let task = background::spawn(async move {
+        let daemon = background::Daemon::spawn(stop, async move {
             // Moved here, so that the loops stop when this task finishes.
             let _loops = loops;
             let tunnels = api.tunnels.server();
@@ -162,15 +163,7 @@ pub fn start(
         });
 
         let advertised = about.address.clone();
-        Ok(RunningMaster {
-            address,
-            advertised,
-            id,
-            stop: Some(stop),
-            leading: is_leading,
-            service_metrics,
-            task,
-        })
+        Ok(RunningMaster { address, advertised, id, leading: is_leading, service_metrics, daemon })
     })
 }
 

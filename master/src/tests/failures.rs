@@ -118,7 +118,8 @@ async fn shutdown_closes_streams_and_links_and_releases_the_registry() {
     assert!(TcpStream::connect(to).await.is_err());
     drop(idle);
     // The same port and file can be used again at once.
-    let again = Config { port: to.port(), ..with_file(directory.path()) };
+    let mut again = with_file(directory.path());
+    again.listen.port = to.port();
     start(again).await.stop().await.unwrap();
 }
 
@@ -139,7 +140,9 @@ async fn dropping_a_master_stops_it() {
 async fn startup_failures_include_a_reason() {
     let taken = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = taken.local_addr().unwrap().port();
-    let error = Master::start(Config { port, ..config() }).await.unwrap_err();
+    let mut config = config();
+    config.listen.port = port;
+    let error = Master::start(config).await.unwrap_err();
     assert!(matches!(error, MasterError::Listen { .. }), "{error:?}");
     assert!(error.to_string().contains(&port.to_string()) && error.to_string().contains("--port"));
 

@@ -37,8 +37,8 @@ impl DriverAddress {
         let agent_address = match &port {
             Some(NetworkPort(_, port)) => Some(SocketAddr::from((Ipv4Addr::LOCALHOST, *port))),
             // A driver with a foreign address can't reach the host's loopback, so it gets the host's address on its route.
-            None if config.ip.is_loopback() && !is_own(peer.source) => {
-                source_for(peer.source).map(|gateway| SocketAddr::new(gateway, config.port))
+            None if config.listen.ip.is_loopback() && !is_own(peer.source) => {
+                source_for(peer.source).map(|gateway| SocketAddr::new(gateway, config.listen.port))
             }
             None => None,
         };

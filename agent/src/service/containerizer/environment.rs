@@ -89,7 +89,7 @@ fn of_executor(config: &Config, executor: &v1::ExecutorInfo, prepared: &Prepared
     let grace = executor_grace.map_or(config.shutdown_grace, Duration::from_nanos);
     // Mesos: programs with libprocess listen on this address. In its own network a container has only one.
     let listen_ip = match prepared.network {
-        Network::Host => config.ip,
+        Network::Host => config.listen.ip,
         _ => Ipv4Addr::UNSPECIFIED.into(),
     };
     let mut variables = vec![
@@ -112,8 +112,8 @@ fn role(task: &v1::TaskInfo) -> Option<(&'static str, String)> {
 fn agent_endpoint(config: &Config, prepared: &Prepared<'_>) -> String {
     match (prepared.gateway, prepared.agent_port) {
         (_, Some(port)) => format!("{}:{port}", Ipv4Addr::LOCALHOST),
-        (Some(gateway), None) if config.ip.is_loopback() => {
-            format!("{gateway}:{}", config.port)
+        (Some(gateway), None) if config.listen.ip.is_loopback() => {
+            format!("{gateway}:{}", config.listen.port)
         }
         _ => config.endpoint().to_string(),
     }

@@ -44,7 +44,8 @@ pub(super) fn request<'a>(config: &Config, start: &'a Start) -> Request<'a> {
     let has_executor = matches!(start.launch.program, Program::Executor(_));
     // All containers of an overlay network reach the agent from one address, so without tokens it could not tell their
     // executors apart. And a workload policy may block the agent's port, now or later.
-    let needs_socket = !config.executors.needs_token || config.ip.is_loopback() || restrictions.is_some();
+    let needs_socket =
+        !config.executors.needs_token || config.listen.ip.is_loopback() || restrictions.is_some();
     Request {
         container: start.container(),
         parent: start.launch.parent().map(|parent| parent.container().clone()),

@@ -46,7 +46,7 @@ impl ImageSharing {
         let ticket_key = if cache_limit > 0 { Bytes::copy_from_slice(&random::<32>()) } else { Bytes::new() };
 
         let endpoint = config.endpoint();
-        let is_loopback = config.ip.is_loopback() && endpoint.ip().is_loopback();
+        let is_loopback = config.listen.ip.is_loopback() && endpoint.ip().is_loopback();
         let network = std::fs::read_link("/proc/self/ns/net").unwrap_or_default();
         let peer = link::ImagePeer {
             platform: images::host_platform(),

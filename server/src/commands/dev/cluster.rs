@@ -516,7 +516,7 @@ mod tests {
                 let names: Vec<&str> =
                     config.attributes.iter().map(|attribute| attribute.name.as_str()).collect();
                 let (work_dir, run) = (config.work_dir.display(), config.runtime_dir.display());
-                format!("{} {work_dir} {run} {} {}", config.ip, config.cgroups_root, names.join(","))
+                format!("{} {work_dir} {run} {} {}", config.listen.ip, config.cgroups_root, names.join(","))
             })
             .collect();
         assert_eq!(

@@ -175,7 +175,7 @@ impl<'a> Components<'a> {
         config.open_registry = records.file(Component::Master);
         config.store_expectation = StoreExpectation::Always;
         config.raise_loop_priority = Some(runtime::set_realtime_priority);
-        config.console = Some(self.console(config.port, flags.cluster.text()).merge(self.sso.clone()));
+        config.console = Some(self.console(config.listen.port, flags.cluster.text()).merge(self.sso.clone()));
         Ok(MasterPart::new(config))
     }
 

@@ -35,7 +35,7 @@ pub async fn start(
     let mut loops = Loops::default();
     let Some(address) = tunnel_address(member.address) else { return Ok(loops) };
 
-    let mut host = Box::new(Host::open(member, address, agent.as_ref().map(|config| config.port)));
+    let mut host = Box::new(Host::open(member, address, agent.as_ref().map(|config| config.listen.port)));
     if let Some(config) = agent {
         config.host_refusal = Some(host.refusal.subscribe());
         host.overlay = config.networks.paths.clone();

@@ -160,7 +160,8 @@ fn executors_in_a_private_network_reach_an_agent_on_loopback() {
         ..prepared(Network::Attached(AttachedNetwork::default()))
     };
     let of = |ip: [u8; 4]| {
-        let config = Config { ip: ip.into(), ..defaults() };
+        let mut config = defaults();
+        config.listen.ip = ip.into();
         let custom = Program::Executor(Arc::default());
         let all = variables(&config, custom, &in_bridge, false);
         let wanted = ["LIBPROCESS_IP", "MESOS_AGENT_ENDPOINT"];

@@ -16,8 +16,9 @@ use crate::logic::RunId;
 
 /// The configuration of an agent with few flags.
 pub(in crate::service::containerizer) fn defaults() -> Config {
+    let mut config = with(&[]).unwrap();
+    config.listen.ip = [10, 0, 0, 1].into();
     Config {
-        ip: [10, 0, 0, 1].into(),
         isolation: Isolation::default(),
         limits: Limits::default(),
         host_defaults: HostDefaults::default(),
@@ -31,7 +32,7 @@ pub(in crate::service::containerizer) fn defaults() -> Config {
             bounding: runtime::Capability::defaults(),
             allow_privileged: false,
         },
-        ..with(&[]).unwrap()
+        ..config
     }
 }
 
