@@ -251,7 +251,6 @@ model::flags! {
         /// size, a percentage, or both (the lower one applies). 0 turns this off.
         min_free_disk: String = "5%,1GB",
         /// Below --min_free_disk, stop a workload that fills the disk, unless it has a writable volume or host path.
-        /// On in new clusters of `tepui server`.
         enforce_min_free_disk: bool,
         /// Fail an image pull before it takes the disk below --min_free_disk. Unused images are removed first.
         pulls_keep_min_free_disk: bool,

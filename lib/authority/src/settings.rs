@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::{CLUSTER_PORT, GATEWAY_PORT};
 
@@ -17,13 +17,17 @@ pub struct Settings {
     #[serde(skip_serializing_if = "is_default")]
     pub port_offset: u16,
     pub defaults: Defaults,
-    /// Whether the production defaults include `--enforce_min_free_disk`. It is set when a cluster is created, so that an
-    /// upgrade kills nothing.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub stops_disk_writers: bool,
-    /// Whether they include `--ingress_wait`. An upgrade doesn't set it, since a load balancer may rely on a quick 503.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub lets_requests_wait: bool,
+    /// Written as true until protocol level 3: without it, hosts of level 1 omit `--enforce_min_free_disk` from the
+    /// production defaults.
+    #[serde(skip_deserializing, serialize_with = "write_true")]
+    pub stops_disk_writers: (),
+    /// The same for `--ingress_wait`.
+    #[serde(skip_deserializing, serialize_with = "write_true")]
+    pub lets_requests_wait: (),
+}
+
+fn write_true<T, S: Serializer>(_: &T, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_bool(true)
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -123,6 +127,6 @@ pub enum Defaults {
     /// Those of the separate daemons. A cluster that has no stored setting keeps them.
     #[default]
     Legacy,
-    /// With log rotation, image garbage collection and rate limits.
+    /// With log rotation, image garbage collection, the disk guard, waiting requests and rate limits.
     Production,
 }

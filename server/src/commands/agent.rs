@@ -183,7 +183,6 @@ async fn serve_joined(
     authority::keep_renewed(&layout.tls()).map_err(failed)?;
     let mut follower = Follower::start(&membership).map_err(failed)?;
     defaults::apply(membership.view.settings.defaults, agent::Flags::table(), &mut values);
-    defaults::apply_disk_guard(membership.view.settings, &mut values);
     let mut config = join::agent_config(&mut values, &membership, follower.view(), &*follower.detector())?;
     config.mesos_naming = naming;
 

@@ -1,6 +1,6 @@
 //! The defaults in which a cluster of `tepui server` differs from the separate daemons.
 
-use cluster::{Defaults, Settings};
+use cluster::Defaults;
 use model::flags::{Flag, FlagValues};
 
 /// The defaults of every server, which also replace an empty value.
@@ -15,20 +15,22 @@ pub(super) const SERVER: [(&str, &str); 5] = [
 ];
 
 /// `--defaults=production`, for each component that has the flag.
-pub(super) const PRODUCTION: [(&str, &str); 7] = [
+pub(super) const PRODUCTION: [(&str, &str); 9] = [
     ("container_logger", "rotate"),
+    ("enforce_min_free_disk", "true"),
     ("enforce_team_disk_quota", "true"),
     ("host_access", "paths,capabilities,privileged,devices,namespaces"),
     (
         "image_gc_config",
         r#"{"image_disk_headroom":0.15,"image_disk_watch_interval":{"nanoseconds":60000000000}}"#,
     ),
+    ("ingress_wait", INGRESS_WAIT),
     ("pulls_keep_min_free_disk", "true"),
     ("refused_rate_limit", "100/10mins"),
     ("restricted_rate_limit", "6000/1mins"),
 ];
 
-/// The default of `--ingress_wait` in new clusters.
+/// The default of `--ingress_wait` in production and in `tepui dev`.
 pub const INGRESS_WAIT: &str = "20secs";
 
 /// The agent's flags that take the place of a word in the default of `--host_access`.
@@ -74,22 +76,6 @@ pub fn apply(defaults: Defaults, table: &[Flag], values: &mut FlagValues) {
     }
 }
 
-/// Sets the agent's default that only new clusters have.
-pub fn apply_disk_guard(settings: Settings, values: &mut FlagValues) {
-    let flag = agent::Flags::from(&*values).enforce_min_free_disk;
-    if settings.stops_disk_writers && settings.defaults == Defaults::Production && !flag.is_given() {
-        values.set(flag.name(), "true");
-    }
-}
-
-/// Sets the gateway's default that only new clusters have.
-pub fn apply_ingress_wait(settings: Settings, flags: &mut gateway::Flags) {
-    let flag = &mut flags.ingress.ingress_wait;
-    if settings.lets_requests_wait && settings.defaults == Defaults::Production && !flag.is_given() {
-        flag.set(INGRESS_WAIT);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use model::flags::FlagGroup as _;
@@ -97,39 +83,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_new_clusters_stop_disk_writers_unless_the_flag_is_given() {
-        let stops_writers = |stored: &str, given: Option<&str>| {
-            let mut values = FlagValues::defaults(agent::Flags::table());
-            if let Some(given) = given {
-                values.set("enforce_min_free_disk", given);
-            }
-            apply_disk_guard(serde_json::from_str(stored).unwrap(), &mut values);
-            agent::Flags::from(&values).enforce_min_free_disk.get().unwrap()
+    fn production_stops_disk_writers_and_lets_requests_wait_whatever_else_is_stored() {
+        let preset = |stored: &str, given: &[(&str, &str)]| {
+            let settings: cluster::Settings = serde_json::from_str(stored).unwrap();
+            let mut values = FlagValues::default();
+            given.iter().for_each(|(name, value)| values.set(name, *value));
+            apply(settings.defaults, agent::Flags::table(), &mut values);
+            apply(settings.defaults, gateway::Flags::table(), &mut values);
+
+            let stops_writers = agent::Flags::from(&values).enforce_min_free_disk.get().unwrap();
+            (stops_writers, gateway::Flags::from(&values).ingress.ingress_wait.get().unwrap().as_secs())
         };
 
-        let new = r#"{"defaults": "production", "stops_disk_writers": true}"#;
-        let upgraded = r#"{"defaults": "production"}"#;
-        assert!(stops_writers(new, None) && !stops_writers(new, Some("false")));
-        assert!(!stops_writers(upgraded, None) && stops_writers(upgraded, Some("true")));
-        assert!(!stops_writers(&new.replace("production", "legacy"), None));
+        let production = r#"{"defaults": "production"}"#;
+        let given = [("enforce_min_free_disk", "false"), ("ingress_wait", "0secs")];
+        assert_eq!(preset(production, &[]), (true, 20));
+        assert_eq!(preset(production, &given), (false, 0));
+        assert_eq!(preset(r#"{"stops_disk_writers": true, "lets_requests_wait": true}"#, &[]), (false, 0));
     }
 
     #[test]
-    fn only_new_clusters_let_requests_wait_unless_the_flag_is_given() {
-        let seconds = |stored: &str, given: Option<&str>| {
-            let mut flags = gateway::Flags::from(&FlagValues::defaults(gateway::Flags::table()));
-            if let Some(given) = given {
-                flags.ingress.ingress_wait.set(given);
-            }
-            apply_ingress_wait(serde_json::from_str(stored).unwrap(), &mut flags);
-            flags.ingress.ingress_wait.get().unwrap().as_secs()
-        };
-
-        let new = r#"{"defaults": "production", "lets_requests_wait": true}"#;
-        let upgraded = r#"{"defaults": "production", "stops_disk_writers": true}"#;
-        assert_eq!([seconds(new, None), seconds(new, Some("0secs"))], [20, 0]);
-        assert_eq!([seconds(upgraded, None), seconds(upgraded, Some("5secs"))], [0, 5]);
-        assert_eq!(seconds(&new.replace("production", "legacy"), None), 0);
+    fn hosts_of_level_1_are_told_to_apply_the_whole_preset() {
+        let settings: cluster::Settings = serde_json::from_str(r#"{"stops_disk_writers": false}"#).unwrap();
+        let written = serde_json::to_value(settings).unwrap();
+        assert_eq!([&written["stops_disk_writers"], &written["lets_requests_wait"]], [true, true]);
     }
 
     #[test]

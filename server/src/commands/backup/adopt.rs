@@ -124,12 +124,7 @@ async fn prepare(
 ) -> anyhow::Result<Membership> {
     let mut member = Box::pin(cluster::open_server(layout, host, None)).await?;
     // An existing cluster keeps its behaviour.
-    let settings = Settings {
-        defaults: Defaults::Legacy,
-        stops_disk_writers: false,
-        lets_requests_wait: false,
-        ..member.view.settings
-    };
+    let settings = Settings { defaults: Defaults::Legacy, ..member.view.settings };
     cluster::change_settings(&mut member, settings).await?;
 
     for (component, source) in sources {

@@ -22,7 +22,6 @@ use crate::commands::join;
 use crate::history::History;
 use crate::process::{AgentPart, ChronosPart, Config, DnsPart, MarathonPart, MasterPart};
 use crate::settings::catalog::{AGENT, CHRONOS, DNS, GATEWAY, MARATHON, MASTER, Part};
-use crate::settings::defaults::{apply_disk_guard, apply_ingress_wait};
 
 /// The storage on which the control plane runs.
 #[derive(Clone, Copy)]
@@ -254,7 +253,6 @@ impl<'a> Components<'a> {
         let layout = self.handle.layout();
         let ports = self.handle.ports();
         let mut flags: gateway::Flags = self.flags_of(&GATEWAY);
-        apply_ingress_wait(cluster::Settings { defaults: self.defaults, ..self.settings() }, &mut flags);
         flags.ip.set(self.flags.gateway_address(self.handle.address(), ports.gateway)?.ip());
         flags.dns.set(SocketAddr::from((Ipv4Addr::LOCALHOST, self.flags.ports.dns_http(self.settings())?)));
         flags.tls.client.ssl_dir.set(layout.tls().display());
@@ -323,12 +321,7 @@ impl<'a> Components<'a> {
     }
 
     fn agent(&self, membership: &Membership) -> Result<AgentPart, CommandError> {
-        let mut values = AGENT.values(self.values, self.defaults);
-        apply_disk_guard(
-            cluster::Settings { defaults: self.defaults, ..membership.view.settings },
-            &mut values,
-        );
-        let mut flags = agent::Flags::from(&values);
+        let mut flags: agent::Flags = self.flags_of(&AGENT);
 
         // A symlink points to the directory of a separate agent, whose checkpoints contain the resolved path.
         let dir = membership.layout.agent();

@@ -32,7 +32,7 @@ model::flags! {
         /// Additional host names and addresses for this server's certificate, separated by commas, such as the name
         /// of a load balancer.
         tls_names: Option<String>,
-        /// production (log rotation, image garbage collection, a free disk minimum for pulls, rate limits) or legacy
+        /// production (log rotation, image garbage collection, the disk guard, waiting requests, rate limits) or legacy
         /// (none of them). The cluster stores it; other hosts apply it at their next start. New clusters: production.
         defaults: Option<String>,
         ports: PortFlags,

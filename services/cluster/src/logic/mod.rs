@@ -182,12 +182,7 @@ impl State {
             keys: Default::default(),
             rehearsal: None,
             encryption: Default::default(),
-            settings: Settings {
-                defaults: Defaults::Production,
-                stops_disk_writers: true,
-                lets_requests_wait: true,
-                ..Settings::default()
-            },
+            settings: Settings { defaults: Defaults::Production, ..Settings::default() },
         };
         let mut state = State::empty(view);
         state.add_host(first_server, None, now);
