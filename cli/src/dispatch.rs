@@ -19,6 +19,7 @@ const DAEMONS: [&str; 4] = ["master", "agent", "marathon", "chronos"];
 pub fn run(invocation: &Invocation) -> CommandResult {
     refuse_stray_token(&invocation.arguments)?;
     let mut invocation = invocation.clone();
+    invocation.program = tepui;
     docker_syntax::rewrite(&mut invocation.arguments);
     let mut matches =
         read(&invocation).map_err(|error| all_refused_flags(&invocation, &error).unwrap_or(error.into()))?;

@@ -154,7 +154,7 @@ is_present() {
 forbid_services() {
     [ ! -e /usr/sbin/policy-rc.d ] || return 0
     trap 'as_root rm -f /usr/sbin/policy-rc.d' EXIT
-    printf '#!/bin/sh\n[ -z "$TEPUI_NO_SERVICES" ] || exit 101\n' | as_root tee /usr/sbin/policy-rc.d >/dev/null
+    printf '#!/bin/sh\n[ -z "$DEPS_NO_SERVICES" ] || exit 101\n' | as_root tee /usr/sbin/policy-rc.d >/dev/null
     as_root chmod 755 /usr/sbin/policy-rc.d
 }
 
@@ -188,7 +188,7 @@ if [ "${#missing[@]}" -gt 0 ]; then
     can_be_root || die "this user can't use sudo; have root run: apt-get install ${missing[*]}"
     step "installing ${missing[*]}"
     forbid_services
-    install=(env DEBIAN_FRONTEND=noninteractive TEPUI_NO_SERVICES=1 apt-get install -y -qq --no-install-recommends)
+    install=(env DEBIAN_FRONTEND=noninteractive DEPS_NO_SERVICES=1 apt-get install -y -qq --no-install-recommends)
     # The lists of packages may be missing or old.
     as_root "${install[@]}" "${missing[@]}" >/dev/null 2>&1 || {
         as_root apt-get update -qq

@@ -1,5 +1,6 @@
 //! Reads how the program was called: its name, its arguments, and the other sources of flags.
 
+use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::future::Future;
 use std::path::{Path, PathBuf};
@@ -7,7 +8,7 @@ use std::process::ExitCode;
 use std::task::{self, Poll};
 
 use anyhow::Context as _;
-use clap::ArgMatches;
+use clap::{ArgMatches, Command};
 use security::tls::flags::TlsFlags;
 
 use crate::connection::Connection;
@@ -57,6 +58,8 @@ pub struct Invocation {
     not_flags: Vec<String>,
     /// Unknown flags that were taken out of the arguments. [`Invocation::flags`] fails, and names them with all others.
     pub unknown_flags: Vec<String>,
+    /// Builds all commands of the program, whose variables a daemon tolerates.
+    pub program: fn() -> Command,
 }
 
 /// The name of Mesos or its schedulers by which the program was called. It decides which of their files in /etc are
@@ -116,7 +119,14 @@ impl Invocation {
             arguments.extend(flags);
             not_flags = others;
         }
-        Invocation { arguments, typed, legacy, not_flags, unknown_flags: Vec::new() }
+        Invocation {
+            arguments,
+            typed,
+            legacy,
+            not_flags,
+            unknown_flags: Vec::new(),
+            program: Command::default,
+        }
     }
 
     /// The same call without the files of Mesos' packages.
@@ -154,6 +164,18 @@ impl Invocation {
         logging::start(flags.typed::<CommonFlags>().log_format.text(), level).map_err(usage)?;
         flags.log();
         check_dropped_variables(table, &flags, &environment.package_variables, self.legacy)?;
+        // `dev` on a terminal and `--install` log like commands.
+        if level == Level::Service || ["agent", "dev", "server"].contains(&command) {
+            let replaces_mesos = ["agent", "master"].contains(&command);
+            table.check_variables(
+                &flags,
+                &environment.names(),
+                &environment.other_prefixes(),
+                replaces_mesos,
+                self.program,
+            )?;
+            check_unit_file(table, &flags, command)?;
+        }
         if !self.not_flags.is_empty() {
             let ignored = self.not_flags.join(" ");
             tracing::warn!(
@@ -189,6 +211,22 @@ impl Environment {
             _ => Vec::new(),
         };
         Ok(Environment { scheduler_prefix, package_variables })
+    }
+
+    fn names(&self) -> Vec<String> {
+        let inherited = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+        let names: BTreeSet<_> =
+            inherited.chain(self.package_variables.iter().map(|(name, _)| name.clone())).collect();
+        names.into_iter().collect()
+    }
+
+    /// The prefixes that are read besides `TEPUI_`.
+    fn other_prefixes(&self) -> Vec<String> {
+        let tls_prefix = security::tls::flags::PREFIX.to_owned();
+        match &self.scheduler_prefix {
+            Some(prefix) => vec![format!("{prefix}_CMD_"), format!("{prefix}_"), tls_prefix],
+            None => vec!["MESOS_".to_owned(), tls_prefix],
+        }
     }
 
     /// For a scheduler, a lookup of `MESOS_X` reads `MARATHON_X` or `CHRONOS_X` instead.
@@ -237,13 +275,7 @@ fn check_dropped_variables(
     legacy: Option<Legacy>,
 ) -> Result<(), BadUsage> {
     let check = |variable: &str, cause: String| {
-        if let Some(name) = legacy_arguments::flag_of(variable)
-            && table.lacks(flags, &name)
-        {
-            table.require_protection(flags, &name, &cause)?;
-            tracing::warn!("ignoring {cause}");
-        }
-        Ok::<(), BadUsage>(())
+        legacy_arguments::flag_of(variable).map_or(Ok(()), |name| table.report_dropped(flags, &name, &cause))
     };
 
     for (name, _) in scheduler_variables.iter().filter(|(_, value)| value.is_none()) {
@@ -263,6 +295,29 @@ fn check_dropped_variables(
             check(
                 &name,
                 format!("{name} in {path}: only Mesos' start script reads it; set it in the environment"),
+            )?;
+        }
+    }
+    Ok(())
+}
+
+/// Checks the environment file of the packaged unit, if that has started the daemon. systemd skips a line such as
+/// `export TEPUI_ACLS=…`.
+fn check_unit_file(table: &FlagSet, flags: &Flags, command: &str) -> Result<(), BadUsage> {
+    let config_dir = flags.typed::<CommonFlags>().config_dir.path();
+    if std::env::var_os("INVOCATION_ID").is_none()
+        || config_dir != Some(Path::new("/etc/tepui").join(command))
+    {
+        return Ok(());
+    }
+
+    let path = format!("/etc/default/tepui-{command}");
+    for (variable, _) in legacy_arguments::read_variables(&path)? {
+        if let Some(name) = variable.strip_prefix("TEPUI_").map(str::to_ascii_lowercase) {
+            table.report_dropped(
+                flags,
+                &name,
+                &format!("{variable} in {path}: systemd doesn't pass it on; write the line as NAME=VALUE"),
             )?;
         }
     }

@@ -7,11 +7,14 @@ use model::flags::Flag;
 
 use super::{FlagSet, negated};
 
+/// Marks the hidden arguments that exist only to be refused.
+pub(super) const REFUSED_HEADING: &str = "Refused";
+
 #[derive(Debug)]
 pub struct ComponentFlags {
     pub accepted: Vec<ComponentFlag>,
-    /// For a name that the command doesn't have: the rest of the sentence that refuses it. Variables with these names
-    /// are ignored, since they may be meant for other commands.
+    /// For a name that the command doesn't have: the rest of the sentence that refuses it. A variable with such a name
+    /// is ignored if another command reads it.
     pub refused: BTreeMap<String, String>,
     /// The only flags of the command that `MESOS_*` variables set.
     pub from_mesos_variables: BTreeSet<&'static str>,
@@ -60,7 +63,8 @@ impl FlagSet {
             };
         let refused = self
             .refused()
-            .map(|(name, _)| Arg::new(name).long(name).alias(negated(name)).hide(true).num_args(0..=1));
+            .map(|(name, _)| Arg::new(name).long(name).alias(negated(name)).num_args(0..=1))
+            .map(|arg| arg.hide(true).help_heading(REFUSED_HEADING));
         let help_arg = |name: &'static str| Arg::new(name).long(name);
         command
             .mut_args(with_heading)
