@@ -61,6 +61,7 @@ mod marathon_client;
 mod mesos_election;
 mod metrics;
 mod metrics_page;
+mod misspelt_settings;
 mod named_networks;
 mod named_volumes;
 mod nested_containers;

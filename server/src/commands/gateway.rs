@@ -40,27 +40,3 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         })
     })
 }
-
-#[cfg(test)]
-mod tests {
-    use std::ffi::OsString;
-
-    use command_line::flags::FlagSources;
-
-    use super::*;
-
-    #[test]
-    fn ingress_flags_keep_their_former_names() {
-        let table = FlagSet::of::<gateway::Flags>();
-        let command = table.add_to(Command::new("gateway"));
-        let matches = command.get_matches_from(["gateway", "--visitors_http_port=80"]);
-        let variable = |name: &str| (name == "TEPUI_VISITORS_HTTPS_PORT").then(|| OsString::from("443"));
-        let files = tempfile::tempdir().unwrap();
-        std::fs::write(files.path().join("visitors_group"), "internal").unwrap();
-        let sources =
-            FlagSources { variable: &variable, directories: &[files.path().to_owned()], files: &[] };
-        let values = table.resolve(&matches, &sources).unwrap().values;
-        let read = ["ingress_http_port", "ingress_https_port", "ingress_group"].map(|name| values.text(name));
-        assert_eq!(read, [Some("80"), Some("443"), Some("internal")]);
-    }
-}

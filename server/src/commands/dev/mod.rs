@@ -59,7 +59,7 @@ model::flags! {
         gateway_port: Option<u16>,
         /// Ingress port of the gateway, which routes to apps by host name. Default: the previously used port, or 8081,
         /// or the next free one.
-        ingress_port | visitors_port: Option<u16>,
+        ingress_port: Option<u16>,
         /// Start a ZooKeeper server, too, if ZooKeeper is installed. The cluster itself doesn't need it.
         ensemble: bool = "true",
         /// Port of the ZooKeeper server. Default: the previously used port, or 2181, or the next free one.

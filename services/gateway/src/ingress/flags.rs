@@ -9,23 +9,23 @@ model::flags! {
     pub struct IngressFlags {
         /// HTTP ingress port: routes clients to apps by the host names and paths in their labels (HAPROXY_0_VHOST,
         /// traefik.http.routers.…), usually 80; 0 picks a free port. Default: closed.
-        ingress_http_port | visitors_http_port: Option<u16>,
+        ingress_http_port: Option<u16>,
         /// HTTPS ingress port, usually 443; 0 picks a free port. Default: closed.
-        ingress_https_port | visitors_https_port: Option<u16>,
+        ingress_https_port: Option<u16>,
         /// IP address of the ingress ports: :: for all IPv4 and IPv6 addresses, 0.0.0.0 for IPv4 only.
-        ingress_address | visitors_address: IpAddr = "::",
+        ingress_address: IpAddr = "::",
         /// Route only to apps that have this group in their label HAPROXY_GROUP; * selects all.
-        ingress_group | visitors_group: String = "external",
+        ingress_group: String = "external",
         /// Ports that apps may open as their service port or by their label HAPROXY_0_PORT, such as 6379,10000-10100.
         /// [default: none]
-        ingress_tcp_ports | visitors_tcp_ports: Option<String>,
+        ingress_tcp_ports: Option<String>,
         /// Connections from --trusted_proxies to the ingress ports begin with a PROXY protocol header, version 1 or 2.
-        ingress_proxy_protocol | visitors_proxy_protocol: bool,
+        ingress_proxy_protocol: bool,
         /// Time for in-flight requests and connections on the ingress ports to finish after SIGTERM. New clients are
         /// served meanwhile.
-        ingress_drain_timeout | visitors_drain_timeout: Duration = "30secs",
+        ingress_drain_timeout: Duration = "30secs",
         /// While an app has no instance that accepts connections, its requests wait during this first part of the outage
-        /// instead of getting 502 or 503; 0secs turns that off. 20secs in new clusters of `tepui server`.
+        /// instead of getting 502 or 503; 0secs turns that off.
         ingress_wait: Duration = "0secs",
         /// File that gets a line of JSON for each ingress request, without its query and credentials, such as
         /// /var/log/tepui/access.log. [default: none]
