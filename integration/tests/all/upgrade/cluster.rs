@@ -25,7 +25,7 @@ pub struct Cluster<'a> {
     started: Instant,
 }
 
-fn released_binary() -> PathBuf {
+pub fn released_binary() -> PathBuf {
     let path = env::var_os("TEST_RELEASED_BIN").or_fail("TEST_RELEASED_BIN, which `make test-upgrade` sets");
     fs::canonicalize(&path).or_fail(path.display())
 }

@@ -3,14 +3,18 @@
 //! To add a feature, give it a row in [`FEATURES`]. Commands run once, without retries, while the clients send requests.
 //! A feature that the release lacks can wait for the last step with [`Cluster::step`] and [`LAST_STEP`].
 
-use super::cluster::{AGENTS, Cluster, SERVERS};
-use super::workloads::{IMAGE, VOLUME, apply_stack};
+use integration::cluster::binary;
+
+use super::cluster::{AGENTS, Cluster, SERVERS, released_binary};
+use super::workloads::{IMAGE, VOLUME, apply_stack, write_project};
 
 /// One step for the release, one for each host, and one for the CLI.
 const LAST_STEP: usize = 1 + SERVERS + AGENTS + 1;
 
 /// A volume without an app, which the agents back up in turn.
 const MIXED: &str = "/mixed/data";
+/// Prints the ids of the tasks of the stack `diary`.
+const DIARY_TASKS: &str = "tepui ps --quiet | grep ^diary_";
 
 struct Feature {
     /// Runs once, on the release.
@@ -23,6 +27,7 @@ const FEATURES: &[Feature] = &[
     Feature { set_up: |_| {}, check: check_encryption },
     Feature { set_up: |_| {}, check: check_status },
     Feature { set_up: |_| {}, check: check_apply },
+    Feature { set_up: write_relay, check: check_deploys },
     Feature { set_up: |_| {}, check: check_jobs },
     Feature { set_up: set_backup_target, check: check_volume_backup },
     Feature { set_up: deploy_moving_stack, check: check_volume_move },
@@ -33,6 +38,7 @@ const FEATURES: &[Feature] = &[
     Feature { set_up: deploy_first_edition, check: check_rollback },
     Feature { set_up: |_| {}, check: check_traffic },
     Feature { set_up: deploy_replicas, check: check_replicas },
+    Feature { set_up: deploy_older_translation, check: check_translation },
 ];
 
 pub fn set_up_all(cluster: &Cluster<'_>) {
@@ -57,9 +63,40 @@ fn check_status(cluster: &Cluster<'_>) {
 
 /// Unchanged stacks show no diff with either CLI, whichever versions the hosts run.
 fn check_apply(cluster: &Cluster<'_>) {
-    cluster.run(&format!("{} diff -f earlier", integration::cluster::binary().display()));
+    cluster.run(&format!("{} diff -f earlier", binary().display()));
     cluster.run("tepui diff -f ledger");
     assert_eq!(cluster.run("tepui apply -f ledger"), "ledger: up to date");
+}
+
+fn write_relay(cluster: &Cluster<'_>) {
+    let compose_file = "services:
+  app:
+    image: IMAGE
+    command: sh -c 'echo $EDITION >>/data/starts; exec sleep 9999'
+    volumes: [data:/data]
+    stop_grace_period: 1s
+volumes:
+  data:";
+    write_project(cluster, "relay", compose_file);
+}
+
+/// One CLI creates a stack and removes it, and the other updates it in between. They swap at each step, so this version's
+/// creates one on the release's hosts, and the release's on hosts that are all upgraded.
+fn check_deploys(cluster: &Cluster<'_>) {
+    let mut clis = [released_binary(), binary()].map(|path| path.display().to_string());
+    clis.rotate_left(cluster.step % 2);
+    let [creator, updater] = &clis;
+    let name = format!("relay-{}", cluster.step);
+    let project = format!("-f relay -p {name}");
+
+    cluster.run(&format!("EDITION=first {creator} apply {project}"));
+    cluster.run(&format!("EDITION=second {updater} apply {project}"));
+    cluster.site.wait_for(&format!("{creator} exec /{name}/app cat /data/starts"), |output| {
+        output.stdout == "first\nsecond\n"
+    });
+
+    cluster.run(&format!("EDITION=second {creator} compose {project} down --volumes"));
+    assert!(!cluster.run("tepui app list").contains(&name), "{name} is still deployed");
 }
 
 /// The history and the audit search include what both versions have recorded: the first apply, and one for each step.
@@ -75,7 +112,7 @@ fn check_history(cluster: &Cluster<'_>) {
 
 /// This version's CLI explains a routed app with any master, and shows its requests.
 fn check_traffic(cluster: &Cluster<'_>) {
-    let explain = format!("{} app explain /shop/web", integration::cluster::binary().display());
+    let explain = format!("{} app explain /shop/web", binary().display());
     cluster.site.wait_for(&explain, |output| output.stdout.contains(" succeeded"));
 }
 
@@ -144,7 +181,7 @@ fn check_volume_move(cluster: &Cluster<'_>) {
 
 /// This version's CLI moves a volume and the user's CLI restores it, whichever versions the hosts run.
 fn check_operations(cluster: &Cluster<'_>) {
-    let tepui = integration::cluster::binary().display().to_string();
+    let tepui = binary().display().to_string();
     let read = || cluster.run("tepui exec /moving/app cat /data/lines");
     let lines = read();
     cluster.run(&format!("{tepui} volume move /moving/data a1 && {tepui} volume backup /moving/data"));
@@ -166,7 +203,7 @@ fn check_backup_order(cluster: &Cluster<'_>) {
     if cluster.step <= SERVERS {
         return;
     }
-    let current_cli = integration::cluster::binary().display().to_string();
+    let current_cli = binary().display().to_string();
     for writer in ["a0", "a1"] {
         let content = format!("step-{}-by-{writer}", cluster.step);
         cluster.run(&format!("tepui volume move {MIXED} {writer}"));
@@ -218,7 +255,7 @@ fn deploy_first_edition(cluster: &Cluster<'_>) {
 /// The user's CLI returns from a release of this version's CLI to the first one.
 fn check_rollback(cluster: &Cluster<'_>) {
     let edition = || cluster.run("tepui exec /news/app -- sh -c 'echo $EDITION'");
-    cluster.run(&format!("EDITION=second {} apply -f news", integration::cluster::binary().display()));
+    cluster.run(&format!("EDITION=second {} apply -f news", binary().display()));
     assert_eq!(edition(), "second");
     cluster.run("tepui rollback -p news");
     assert_eq!(edition(), "first");
@@ -241,11 +278,43 @@ fn check_replicas(cluster: &Cluster<'_>) {
         exec(index, &format!("echo {index} >>/lines"));
     }
 
-    cluster.run(&format!("{} compose -f drafts stop", integration::cluster::binary().display()));
+    cluster.run(&format!("{} compose -f drafts stop", binary().display()));
     cluster.run("tepui compose -f drafts start");
 
     for index in [1, 2] {
         assert_eq!(exec(index, "cat /lines"), vec![index.to_string(); cluster.step].join("\n"));
     }
     cluster.run("tepui job run drafts-report && tepui diff -f drafts");
+}
+
+/// Both versions translate a new service alike. So this one gets a request of CPUs that the release takes for an earlier
+/// translation and leaves alone, and that this version replaces.
+fn deploy_older_translation(cluster: &Cluster<'_>) {
+    let compose_file = "services: {app: {image: 'IMAGE', command: sleep 9999, stop_grace_period: 1s}}";
+    apply_stack(cluster, "diary", compose_file);
+    cluster.run("tepui app update /diary/app --cpus=0.1");
+    cluster.site.wait_for(DIARY_TASKS, |output| output.stdout.lines().count() == 1);
+
+    cluster.run(&format!("{DIARY_TASKS} >diary.task"));
+    cluster.run("tepui exec /diary/app sh -c 'echo kept >/file'");
+}
+
+/// The service runs on until this version's CLI applies it on upgraded servers. It then restarts, and keeps the file that it
+/// has written outside any volume.
+fn check_translation(cluster: &Cluster<'_>) {
+    if cluster.step == 1 {
+        let output = cluster.run(&format!("{} apply -f diary 2>&1", binary().display()));
+        assert!(output.contains("stays as it is until the servers are upgraded"), "{output}");
+    }
+
+    let first_task = cluster.run("cat diary.task");
+    assert_eq!(cluster.run(DIARY_TASKS), first_task, "the upgrade has restarted the service");
+    if cluster.step == LAST_STEP {
+        let plan = cluster.run("tepui apply -f diary 2>&1");
+        assert!(plan.contains("new version of tepui"), "{plan}");
+        assert!(!cluster.run(DIARY_TASKS).contains(&first_task), "the service has not restarted");
+    }
+
+    assert_eq!(cluster.run("tepui apply -f diary"), "diary: up to date");
+    assert_eq!(cluster.run("tepui exec /diary/app cat /file"), "kept");
 }

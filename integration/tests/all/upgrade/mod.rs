@@ -3,7 +3,7 @@
 //!
 //! Three servers and two agents are upgraded one at a time, and then the CLI. Clients send requests and write to a volume
 //! meanwhile. After each step no request has failed, no write is lost, no task has restarted, and all [`features`] work.
-//! A feature that must work with mixed versions adds a row there.
+//! They include deploys by the CLIs of both versions. A feature that must work with mixed versions adds a row there.
 
 mod cluster;
 mod features;

@@ -83,12 +83,17 @@ fn steady_tasks(ids: &str) -> BTreeSet<String> {
     ids.lines().filter(is_steady).map(str::to_owned).collect()
 }
 
-/// Writes a Compose project that uses [`IMAGE`] into the user's directory of that name, and applies it.
+/// Writes a Compose project that uses [`IMAGE`] into the user's directory of that name.
 #[track_caller]
-pub fn apply_stack(cluster: &Cluster<'_>, name: &str, compose_file: &str) {
+pub fn write_project(cluster: &Cluster<'_>, name: &str, compose_file: &str) {
     let directory = cluster.site.user.path(name);
     fs::create_dir(&directory).or_fail(name);
     fs::write(directory.join("compose.yaml"), compose_file.replace("IMAGE", IMAGE)).or_fail(name);
+}
+
+#[track_caller]
+pub fn apply_stack(cluster: &Cluster<'_>, name: &str, compose_file: &str) {
+    write_project(cluster, name, compose_file);
     cluster.run(&format!("tepui apply -f {name}"));
 }
 
