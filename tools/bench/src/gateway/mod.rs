@@ -78,15 +78,16 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let certificate = authority.issue(HOST, &format!("DNS:{HOST}"));
 
     let certificates = format!("--certificates={}", dir.join("authority").display());
-    let start_gateway = |program: &Path, flags: &[String]| -> Result<Gateway> {
+    // Requests wait as in a cluster of `tepui server`.
+    let flags = [certificates, "--ingress_wait=20secs".to_owned()];
+    let start_gateway = |program: &Path| -> Result<Gateway> {
         // The client finds the ports by the app's host name.
         let addresses =
             [free_port()?, free_port()?, free_port()?].map(|port| (Ipv4Addr::LOCALHOST, port).into());
-        Ok(Gateway::start_program(program, addresses, TestEnv::new(), &cluster, &marathon, flags))
+        Ok(Gateway::start_program(program, addresses, TestEnv::new(), &cluster, &marathon, &flags))
     };
-    // The default of a new cluster. 4c2d514bd doesn't have the flag.
-    let gateway = start_gateway(&binary(), &[certificates.clone(), "--ingress_wait=20secs".to_owned()])?;
-    let released_gateway = start_gateway(&release, &[certificates])?;
+    let gateway = start_gateway(&binary())?;
+    let released_gateway = start_gateway(&release)?;
     let gateway_ports = |gateway: &Gateway| gateway.ingress_addresses().map(|address| address.port());
 
     let mut peers = vec![start_nginx(&dir, app, &certificate)?, start_haproxy(&dir, app, &certificate)?];
