@@ -1,18 +1,15 @@
 #!/usr/bin/env bash
 # Prints the path of a release's optimised binary. Builds it from git first, unless the cache has it.
 # The cache is ${XDG_CACHE_HOME:-~/.cache}/tepui/releases, so it outlasts `cargo clean` and serves all checkouts.
-# Usage: released_binary.sh [COMMIT]     by default the newest release in integration/released
+# Usage: released_binary.sh [COMMIT]     by default the last release, whose interfaces integration/released lists
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 # shellcheck source=tools/scripts/common.sh
 . tools/scripts/common.sh
 
-if [ $# -eq 0 ]; then
-    mapfile -t releases < <(basename --suffix=.txt integration/released/*.txt)
-    set -- "${releases[@]}"
-fi
-commit=$(git rev-list --ignore-missing --max-count=1 "$@" --) || die "building a release needs a git checkout"
-[ -n "$commit" ] || die "this checkout has none of the commits $*; in a shallow clone, run: git fetch --unshallow"
+wanted=${1:-$(basename --suffix=.txt integration/released/*.txt)}
+commit=$(git rev-list --ignore-missing --max-count=1 "$wanted" --) || die "building a release needs a git checkout"
+[ -n "$commit" ] || die "this checkout lacks the commit $wanted; in a shallow clone, run: git fetch --unshallow"
 
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/tepui/releases/$commit
 mkdir -p "$cache"

@@ -1,5 +1,5 @@
-//! Upgrades from earlier releases: the stored data of each is still readable. `integration/released` has one archive
-//! for each release; its README describes how they are made.
+//! What the last release and earlier commits stored is still readable. `integration/released` has one archive for each;
+//! its README describes how they are made.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,9 +14,19 @@ use integration::{
 };
 use serde_json::{Value, json};
 
-/// The releases, oldest first.
-const RELEASES: [&str; 8] =
-    ["7b555a1", "2fd1542", "ebd2c3d5", "ecad3002", "d35e3099", "644b0bac", "95cf2696", "4c2d514bd"];
+pub(crate) const LAST_RELEASE: &str = "74e92c32f";
+/// The commits that have archives, oldest first.
+const ARCHIVED: [&str; 9] = [
+    "7b555a1",
+    "2fd1542",
+    "ebd2c3d5",
+    "ecad3002",
+    "d35e3099",
+    "644b0bac",
+    "95cf2696",
+    "4c2d514bd",
+    LAST_RELEASE,
+];
 /// An agent keeps its id only if its port stays the same.
 const AGENT_PORT: u16 = 57_749;
 const ZK_PATH: &str = "/mesos";
@@ -68,8 +78,8 @@ pub(crate) fn archives_in(directory: &Path) -> Vec<PathBuf> {
     assert!(!found.is_empty(), "no archives in {}", directory.display());
 
     found.sort_by_key(|archive| {
-        let position = RELEASES.iter().position(|release| archive.ends_with(format!("{release}.tar.gz")));
-        position.or_fail(format!("{} in RELEASES", archive.display()))
+        let position = ARCHIVED.iter().position(|commit| archive.ends_with(format!("{commit}.tar.gz")));
+        position.or_fail(format!("{} in ARCHIVED", archive.display()))
     });
     found
 }

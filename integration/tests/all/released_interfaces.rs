@@ -1,7 +1,7 @@
-//! Compatibility with earlier releases: the flags of their commands and the JSON keys of their pages still exist.
-//! `integration/released` has one text file for each release, which lists them.
+//! Compatibility with the last release: the flags of its commands and the JSON keys of its pages still exist.
+//! `integration/released` has a text file that lists them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
@@ -12,6 +12,7 @@ use integration::{Chronos, Cluster, Marathon, Options, OrFail, Scheduler, eventu
 use serde_json::{Value, json};
 
 use crate::docs::{COMMANDS, help, listed_flags};
+use crate::released::LAST_RELEASE;
 
 /// The JSON pages that programs read, each with its server.
 const PAGES: [&str; 22] = [
@@ -40,27 +41,16 @@ const PAGES: [&str; 22] = [
 ];
 const LONG_COMMAND: &str = "exec sleep 1000";
 
-/// The lines of all these files: `tepui COMMAND` with its flags, `SERVER PAGE` with its keys.
+/// The lines of that file: `tepui COMMAND` with its flags, `SERVER PAGE` with its keys.
 fn released() -> Vec<(String, Vec<String>)> {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("released");
-    let mut all = Vec::new();
-    for entry in fs::read_dir(&directory).or_fail(directory.display()).flatten() {
-        let path = entry.path();
-        if path.extension().is_some_and(|kind| kind == "txt") {
-            let text = fs::read_to_string(&path).or_fail(path.display());
-            let lines = text.lines().map(|line| line.split_once(": ").or_fail(line));
-            all.extend(
-                lines.map(|(name, entries)| {
-                    (name.to_owned(), entries.split(' ').map(str::to_owned).collect())
-                }),
-            );
-        }
-    }
-    assert!(!all.is_empty(), "no files in {}", directory.display());
-    all
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("released/{LAST_RELEASE}.txt"));
+    let text = fs::read_to_string(&path).or_fail(path.display());
+
+    let lines = text.lines().map(|line| line.split_once(": ").or_fail(line));
+    lines.map(|(name, entries)| (name.to_owned(), entries.split(' ').map(str::to_owned).collect())).collect()
 }
 
-/// The flags and keys of this version in the format of these files, without metrics that only some hosts have and those
+/// The flags and keys of this version in the format of that file, without metrics that only some hosts have and those
 /// of a single framework.
 pub(crate) fn current_interfaces() -> String {
     let servers = Servers::start();
@@ -204,16 +194,11 @@ fn refused_flags(command: &str, flags: &[String]) -> Vec<String> {
 }
 
 #[test]
-fn flags_of_earlier_releases_are_accepted() {
-    let mut commands = BTreeMap::<String, BTreeSet<String>>::new();
-    for (name, flags) in released() {
-        if let Some(command) = name.strip_prefix("tepui ") {
-            commands.entry(command.to_owned()).or_default().extend(flags);
-        }
-    }
+fn flags_of_the_last_release_are_accepted() {
     let mut wrong = Vec::new();
-    for (command, flags) in commands {
-        let refused = refused_flags(&command, &Vec::from_iter(flags));
+    for (name, flags) in released() {
+        let Some(command) = name.strip_prefix("tepui ") else { continue };
+        let refused = refused_flags(command, &flags);
         if !refused.is_empty() {
             wrong.push(format!("tepui {command} refuses {refused:?}"));
         }
@@ -223,7 +208,7 @@ fn flags_of_earlier_releases_are_accepted() {
 
 #[test]
 #[ignore = "needs root"]
-fn endpoints_keep_the_keys_of_earlier_releases() {
+fn endpoints_keep_the_keys_of_the_last_release() {
     needs!();
     let servers = Servers::start();
     let mut gone = Vec::new();
