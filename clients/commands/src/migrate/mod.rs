@@ -126,7 +126,8 @@ impl PaceFlags {
             stop_first: self.stop_first.get()?,
             is_forced: self.force.get()?,
             settle: self.settle.get()?,
-            timeout: self.timeout.get()?,
+            // A longer time would overflow the deadlines.
+            timeout: self.timeout.get()?.min(Duration::from_secs(u32::MAX.into())),
         })
     }
 }
