@@ -131,9 +131,7 @@ fn describe_sign_in(signed_in: &SignedIn) -> String {
     } else {
         format!(" (teams: {})", signed_in.groups.join(", "))
     };
-    let minutes = signed_in.expires_in / 60;
-    let validity =
-        if minutes < 120 { format!("{minutes} minutes") } else { format!("{} hours", minutes / 60) };
+    let validity = model::time::rounded_duration(signed_in.expires_in);
     format!("signed in as {}{teams} for {validity}", signed_in.name)
 }
 

@@ -62,7 +62,7 @@ mod tests {
         let unhealthy = state(json!({"state": "unhealthy", "unhealthy": 1, "running": 3}));
         assert_eq!((unhealthy.look, unhealthy.text.as_str()), (Look::Bad, "1 unhealthy"));
         let waits = state(json!({"state": "waiting", "running": 2, "instances": 3, "since": 580.0}));
-        assert_eq!((waits.look, waits.text.as_str()), (Look::Wait, "Waiting, 7 min"));
+        assert_eq!((waits.look, waits.text.as_str()), (Look::Wait, "Waiting, 7 minutes"));
         for name in ["delayed", "waiting"] {
             assert_eq!(state(json!({"state": name, "instances": 4, "waiting": 4})).look, Look::Bad);
         }
