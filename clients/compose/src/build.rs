@@ -106,8 +106,6 @@ pub struct LargeDirectory {
     pub source: PathBuf,
     /// Its mount point.
     pub target: String,
-    /// Whether its deployed image may be one in which all users can read all files.
-    pub is_of_earlier_release: bool,
     /// Whether it is copied into a volume, instead of being mounted.
     pub is_copied: bool,
     /// The owner of the project's directory.

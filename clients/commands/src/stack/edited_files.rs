@@ -6,7 +6,7 @@ use api::definition::Definition;
 use command_line::print::{self, visible};
 use stack::Clients;
 use stack::logic::definitions::define::define;
-use stack::logic::definitions::earlier_rules;
+use stack::logic::definitions::deployed;
 use stack::logic::files::edited_files::{self, Edits, has_files};
 use stack::logic::images::build::Work;
 use stack::logic::inputs::find_unset_in_files;
@@ -41,7 +41,7 @@ pub(crate) async fn store(
         return Ok(BTreeMap::new());
     };
 
-    let mut deployed = earlier_rules::deployed(project, &facts.snapshot);
+    let mut deployed = deployed::copies(project, &facts.snapshot);
     deployed.retain(|name, definition| {
         has_files(definition)
             && (services.contains(name) || (services.is_empty() && definition.app().is_some()))
@@ -78,7 +78,6 @@ pub(crate) async fn store(
     };
     let mut options = Options { selection, ..Options::default() }.with_stored(record.settings);
     options.building.is_wanted = Some(false);
-    options.earlier = earlier_rules::as_deployed(project, &facts.snapshot);
     facts.agents = agents::fetch(master, &Records::fetch(master).await?).await?;
 
     let translating =

@@ -7,7 +7,7 @@ use super::Case;
 use crate::schema::FILE;
 use crate::shape::{Outcome, Row, Shape};
 use crate::stack::Stack;
-use crate::translate::{Behaviour, Options, translate};
+use crate::translate::{Options, translate};
 use crate::{Problem, Problems};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/compose-keys.md");
@@ -123,18 +123,17 @@ struct Observation {
 
 fn observe(case: &Case, document: &str) -> Observation {
     fs::write(case.options.directory.join("compose.yaml"), format!("{BASE}\n---\n{document}\n")).unwrap();
-    let options = Options {
-        networks: ["back", "edge"].map(str::to_owned).into(),
-        // Otherwise each key of Swarm would pass as effective, only by turning this behaviour off.
-        lacking: [("web".to_owned(), [Behaviour::KeptRoot].into())].into(),
-        ..Options::default()
-    };
+    let options = Options { networks: ["back", "edge"].map(str::to_owned).into(), ..Options::default() };
     let messages = |problems: &[Problem]| -> BTreeSet<String> {
         problems.iter().map(|problem| problem.message.clone()).collect()
     };
     match case.load().and_then(|project| translate(&project, &options)) {
         Err(Problems(errors)) => Observation { errors: messages(&errors), ..Observation::default() },
-        Ok(stack) => {
+        Ok(mut stack) => {
+            // Otherwise each key of Swarm would pass as effective, only by removing this label.
+            for object in &mut stack.objects {
+                object.definition.labels_mut().remove(model::replicas::KEPT_ROOT_LABEL);
+            }
             let warnings = messages(&stack.warnings);
             let notes = messages(&stack.notes);
             let stack = Stack { warnings: Vec::new(), notes: Vec::new(), hazards: BTreeMap::new(), ..stack };

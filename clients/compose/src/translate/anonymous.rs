@@ -6,7 +6,6 @@ use std::path::Path;
 use api::definition::{External, Volume};
 use model::replicas::{mount_point, replica_of, volume_path};
 
-use super::behaviours::Behaviour;
 use super::ids;
 use super::mounts::Mounts;
 use super::service::{Service, texts};
@@ -14,7 +13,7 @@ use super::service::{Service, texts};
 /// The mount points of the image's VOLUMEs, except those that a mount in the Compose file replaces.
 pub(super) fn of_image(service: &Service<'_>, mounts: &Mounts) -> BTreeSet<String> {
     // A job needs no anonymous volumes: the agent keeps the image's VOLUMEs writable.
-    if !service.has(Behaviour::AnonymousVolumes) || service.is_job {
+    if service.is_job {
         return BTreeSet::new();
     }
 

@@ -1,22 +1,8 @@
 //! The host paths that Docker treats differently from a plain bind mount: the device of a volume with `o: bind`, and a
 //! source with `create_host_path: false`.
 
-use api::definition::Definition;
-use api::labels::EXISTING_PATHS_LABEL;
-
-use super::behaviours::Behaviour;
-use super::mount_spelling::source_of;
 use super::mounts::{Builder, Mount};
-use crate::{Node, Project};
-
-pub(super) fn is_requested(project: &Project, service: &Node) -> bool {
-    service.list("volumes").iter().any(|mount| source_of(project, mount).is_some() && must_exist(mount))
-}
-
-/// Whether a deployed service has the label, or needs none.
-pub(super) fn is_applied(deployed: &Definition) -> bool {
-    deployed.label(EXISTING_PATHS_LABEL).is_some() || deployed.host_paths().next().is_none()
-}
+use crate::Node;
 
 fn is_device(mount: &Node) -> bool {
     mount.text("type") == Some("volume")
@@ -34,9 +20,6 @@ impl Builder<'_> {
         if !must_exist(node) {
             return;
         }
-        if !self.service.has(Behaviour::BindSources) {
-            return self.service.note(node, "a missing source is created until the service's next update");
-        }
 
         self.mounts.existing.insert(target.to_owned());
         let is_copied = node
@@ -50,7 +33,9 @@ impl Builder<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use api::definition::Definition;
+    use api::labels::EXISTING_PATHS_LABEL;
+
     use crate::translate::Options;
     use crate::translate::tests::Shop;
 
@@ -69,26 +54,19 @@ volumes:
   disk: {driver_opts: {type: none, o: bind, device: /mnt/disk}}
 ";
 
-    fn translate(options: &Options) -> Definition {
-        Shop::with(&[]).translate(PROJECT, options).unwrap().objects.remove(0).definition
+    fn translate() -> Definition {
+        Shop::with(&[]).translate(PROJECT, &Options::default()).unwrap().objects.remove(0).definition
     }
 
     #[test]
     fn only_devices_and_sources_that_forbid_it_are_never_created() {
-        let definition = translate(&Options::default());
+        let definition = translate();
         assert_eq!(definition.label(EXISTING_PATHS_LABEL), Some(r#"["/disk","/nocopy","/ro","/strict"]"#));
-        assert!(is_applied(&definition));
     }
 
     #[test]
     fn only_a_writable_device_without_nocopy_is_filled() {
-        let definition = translate(&Options::default());
+        let definition = translate();
         assert_eq!(definition.label(api::labels::FILLED_PATHS_LABEL), Some(r#"["/disk"]"#));
-    }
-
-    #[test]
-    fn a_service_of_an_earlier_release_keeps_its_definition() {
-        let lacking = [("web".to_owned(), [Behaviour::BindSources].into())].into();
-        assert!(!is_applied(&translate(&Options { lacking, ..Options::default() })));
     }
 }

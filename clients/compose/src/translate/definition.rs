@@ -12,7 +12,6 @@ use model::replicas::KEPT_ROOT_LABEL;
 use model::services::ALIASES_LABEL;
 use serde_json::{Value, json};
 
-use super::behaviours::Behaviour;
 use super::deploy::{self, Exclusive, Replicas};
 use super::mounts::{self, Mounts, Storage};
 use super::network::{self, Network};
@@ -121,13 +120,9 @@ impl<'a> Workload<'a> {
         let node = self.service.node;
         let has_fixed_port = self.network == Network::Host || self.ports.fixed().next().is_some();
         let exclusive = Exclusive { is_pinned: self.is_pinned(), has_fixed_port };
-        // Scaling must not change the update strategy, so it is computed as for several replicas. Marathon itself makes the
-        // exception for a single instance.
-        let replicas =
-            if self.service.has(Behaviour::StableScaling) { Replicas::Count(2) } else { self.replicas };
         let stops_first = !self.mounts.anonymous.is_empty()
             || !self.addresses.is_empty()
-            || deploy::stops_first(self.service, replicas, exclusive);
+            || deploy::stops_first(self.service, exclusive);
         let volumes = self.app_volumes(stops_first);
 
         let mut labels = self.labels();
@@ -159,7 +154,7 @@ impl<'a> Workload<'a> {
             dependencies: self.dependencies.clone().into(),
             networks: self.network.of_app(&self.addresses).into(),
             health_checks: health::check(self.service).into_iter().collect(),
-            upgrade_strategy: deploy::upgrade_strategy(self.service, replicas, stops_first).into(),
+            upgrade_strategy: deploy::upgrade_strategy(stops_first).into(),
             kill_grace_period: self.grace_period().into(),
             labels: labels.into(),
             container: Container { docker: docker.into(), ..docker_container(volumes) }.into(),
@@ -280,9 +275,9 @@ impl<'a> Workload<'a> {
         // Marathon and Chronos would set HOST and PORT to the agent's, which many servers bind to.
         set(PORT_VARIABLES_LABEL, "false");
         set(LABEL, &self.service.context.stack);
-        for (key, value) in self.service.behaviours.labels() {
-            set(key, value);
-        }
+        // Deployed services have these values, so others would restart them.
+        set(api::labels::STACK_FORMAT_LABEL, "2");
+        set(model::services::ONE_HOST_LABEL, "true");
         labels
     }
 

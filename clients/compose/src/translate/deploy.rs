@@ -4,7 +4,6 @@ use api::Count;
 use api::definition::{Field, UpgradeStrategy};
 use api::labels::{INSTANCES_LABEL, STOPPED_LABEL};
 
-use super::behaviours::Behaviour;
 use super::service::{Service, quoted, texts};
 use crate::Node;
 use crate::stack::{Hazard, escape_regex};
@@ -62,9 +61,6 @@ impl Replicas {
 
 /// Whether the deployed app runs on every agent. Unlike a scaled count, this ends when `mode: global` leaves the file.
 fn was_global(service: &Service<'_>) -> bool {
-    if !service.has(Behaviour::StableScaling) {
-        return false;
-    }
     service
         .deployed()
         .is_some_and(|app| [INSTANCES_LABEL, STOPPED_LABEL].iter().any(|key| app.label(key) == Some("all")))
@@ -148,8 +144,9 @@ pub(super) struct Exclusive {
     pub has_fixed_port: bool,
 }
 
-/// Whether an old instance stops before its replacement starts.
-pub(super) fn stops_first(service: &Service<'_>, replicas: Replicas, exclusive: Exclusive) -> bool {
+/// Whether an old instance stops before its replacement starts. Scaling must not change the definition, so this is decided
+/// as for several replicas. Marathon itself makes the exception for a single instance.
+pub(super) fn stops_first(service: &Service<'_>, exclusive: Exclusive) -> bool {
     let Exclusive { is_pinned, has_fixed_port } = exclusive;
     match service.node.find(&["deploy", "update_config", "order"]) {
         Some(order) if order.as_str() == Some("stop-first") => true,
@@ -161,28 +158,15 @@ pub(super) fn stops_first(service: &Service<'_>, replicas: Replicas, exclusive: 
             true
         }
         Some(_) => false,
-        None => replicas.is_single() || is_pinned || has_fixed_port,
+        None => is_pinned || has_fixed_port,
     }
 }
 
-/// The field `upgradeStrategy`. In the current format it only reflects the order, and a label has the batch size.
-pub(super) fn upgrade_strategy(
-    service: &Service<'_>,
-    replicas: Replicas,
-    stops_first: bool,
-) -> UpgradeStrategy {
-    let replicas = if service.has(Behaviour::StableScaling) { Replicas::Unset } else { replicas };
-    // The number of agents is unknown, so half of them are updated at a time.
-    let count = if replicas == Replicas::Global { 2 } else { replicas.count().max(1) };
-    let parallelism = service.node.find(&["deploy", "update_config", "parallelism"]).and_then(Node::as_i64);
-    // Swarm: 1 is the default, and 0 means all.
-    let batch = parallelism.map_or(1, |batch| if batch > 0 { batch.min(count) } else { count });
-    // Marathon keeps six decimals, and rounds the minimum up and the surplus down.
-    // `share` is the batch's part of all instances, in millionths.
-    let share = (batch as f64 * 1e6 / count as f64).ceil();
+/// The field `upgradeStrategy`. It only reflects the order, and a label has the batch size.
+pub(super) fn upgrade_strategy(stops_first: bool) -> UpgradeStrategy {
     UpgradeStrategy {
-        minimum_health_capacity: if stops_first { ((1e6 - share) / 1e6).into() } else { 1.into() },
-        maximum_over_capacity: if stops_first { 0.into() } else { (share / 1e6).into() },
+        minimum_health_capacity: if stops_first { 0.0.into() } else { 1.into() },
+        maximum_over_capacity: if stops_first { 0.into() } else { 1.0.into() },
         unknown: None,
     }
 }

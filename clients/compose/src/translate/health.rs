@@ -5,7 +5,7 @@ use std::time::Duration;
 use api::definition::{CheckCommand, HealthCheck};
 use model::image_pull::ImageHealthcheck;
 
-use super::behaviours::Behaviour;
+use super::deploy::swarm_keys;
 use super::service::{Service, texts};
 
 /// Docker: the default of `interval` and `timeout`.
@@ -17,9 +17,6 @@ const DEFAULT_RETRIES: i64 = 3;
 
 /// The image's HEALTHCHECK. Docker: each key of `healthcheck` overrides one of its settings.
 fn of_image<'a>(service: &Service<'a>) -> Option<&'a ImageHealthcheck> {
-    if !service.has(Behaviour::ImageHealthcheck) {
-        return None;
-    }
     service.context.options.images.get(service.name)?.healthcheck.as_ref()
 }
 
@@ -34,9 +31,7 @@ fn own_test<'a>(service: &Service<'a>) -> Vec<&'a str> {
 
 /// Whether the check depends on an image about which nothing is known.
 fn is_unknown(service: &Service<'_>) -> bool {
-    own_test(service).is_empty()
-        && service.has(Behaviour::ImageHealthcheck)
-        && !service.context.options.images.contains_key(service.name)
+    own_test(service).is_empty() && !service.context.options.images.contains_key(service.name)
 }
 
 /// Whether a service certainly has no health check.
@@ -104,7 +99,7 @@ pub(super) fn check(service: &Service<'_>) -> Option<HealthCheck> {
         _ => DEFAULT_RETRIES,
     };
     // Compose never kills an unhealthy container, but Swarm does.
-    let max_failures = if is_written_for_swarm(service) { retries } else { 0 };
+    let max_failures = if swarm_keys(service.node).next().is_some() { retries } else { 0 };
 
     Some(HealthCheck {
         protocol: "COMMAND".into(),
@@ -117,15 +112,6 @@ pub(super) fn check(service: &Service<'_>) -> Option<HealthCheck> {
         max_failures: max_failures.into(),
         ..HealthCheck::default()
     })
-}
-
-/// Whether `deploy` has keys that only Swarm uses. In earlier formats, any `deploy` counts.
-fn is_written_for_swarm(service: &Service<'_>) -> bool {
-    if service.has(Behaviour::KeepsUnhealthy) {
-        super::deploy::swarm_keys(service.node).next().is_some()
-    } else {
-        service.node.get("deploy").is_some()
-    }
 }
 
 /// Whole seconds, rounded up.

@@ -5,19 +5,8 @@
 use api::definition::Definition;
 use model::replicas::KEPT_ROOT_LABEL;
 
-use super::behaviours::Behaviour;
 use super::deploy::swarm_keys;
 use super::service::Service;
-use crate::Node;
-
-pub(super) fn is_requested(service: &Node) -> bool {
-    swarm_keys(service).next().is_none()
-}
-
-/// A job lacks nothing, since each of its runs has a new container.
-pub(super) fn is_applied(deployed: &Definition) -> bool {
-    deployed.job().is_some() || has_label(deployed)
-}
 
 fn has_label(definition: &Definition) -> bool {
     definition.label(KEPT_ROOT_LABEL) == Some("true")
@@ -28,7 +17,7 @@ pub(super) fn is_kept(service: &Service<'_>) -> bool {
     // Adding `deploy.replicas` to a deployed service scales it, which must not replace its containers.
     let is_scaled =
         service.deployed().is_some_and(has_label) && swarm_keys(service.node).all(|key| key == "replicas");
-    service.has(Behaviour::KeptRoot) && (is_requested(service.node) || is_scaled)
+    swarm_keys(service.node).next().is_none() || is_scaled
 }
 
 #[cfg(test)]
@@ -56,13 +45,13 @@ mod tests {
     }
 
     #[test]
-    fn a_job_neither_keeps_its_root_nor_counts_as_outdated() {
+    fn a_job_keeps_no_root() {
         let stack = stack(
             "services: {seed: {image: app}, \
              web: {image: app, depends_on: {seed: {condition: service_completed_successfully}}}}",
         );
         let job = &stack.objects.iter().find(|object| object.one_shot).unwrap().definition;
-        assert!(!has_label(job) && is_applied(job));
+        assert!(!has_label(job));
     }
 
     #[test]

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 use model::cluster_images::HOST;
 
-use super::behaviours::Behaviour;
 use super::mounts::Mount;
 use super::project_mounts::Payload;
 use super::service::{Service, app_segment};
@@ -54,7 +53,6 @@ pub(super) fn describe(
         only,
         is_copied: payload.volume.is_some(),
         project_uid: super::files::uid_of(&service.context.project.directory),
-        is_of_earlier_release: !service.has(Behaviour::FileOwners),
         location: mount.node.at.clone(),
     }
 }
@@ -71,10 +69,7 @@ fn top_of(payload: Payload<'_>) -> Option<PathBuf> {
 pub(super) fn is_possible(service: &Service<'_>, payload: Payload<'_>) -> bool {
     let context = service.context;
     let is_secret = context.project.secret_files.iter().any(|secret| payload.path.starts_with(secret));
-    context.options.build.has_cluster_registry
-        && service.has(Behaviour::ProjectDirectories)
-        && !is_secret
-        && top_of(payload).is_some()
+    context.options.build.has_cluster_registry && !is_secret && top_of(payload).is_some()
 }
 
 /// The relative paths of the files that stay in the secret store, since images are not encrypted.

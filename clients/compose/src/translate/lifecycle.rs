@@ -11,16 +11,12 @@ use api::labels::UPDATE_ORDER_LABEL;
 use api::labels::UPDATE_PARALLELISM_LABEL;
 use api::labels::{START_FIRST, STOP_FIRST};
 
-use super::behaviours::Behaviour;
 use super::health::seconds;
 use super::service::{Service, quoted};
 use crate::Node;
 
 /// Adds the labels. `must_stop_first`: an instance stops before its replacement starts, however many there are.
 pub(super) fn add_to(app: &mut AppDefinition, service: &Service<'_>, must_stop_first: bool) {
-    if !service.has(Behaviour::Lifecycle) {
-        return;
-    }
     add_update_config(app, service, must_stop_first);
     add_restart_policy(app, service);
     add_label(app, STARTED_LABEL, started_dependencies(service));

@@ -4,7 +4,6 @@
 
 mod anonymous;
 mod backup;
-mod behaviours;
 mod bind_sources;
 mod build;
 mod definition;
@@ -57,7 +56,6 @@ use std::collections::BTreeSet;
 use crate::stack::{FixedHostPort, Kind, Object, Stack};
 use crate::{Problem, Problems, Project};
 
-pub use behaviours::{ADDITIONS, Addition, Behaviour, LackingBehaviours};
 use definition::Workload;
 pub use in_place::InPlace;
 use mount_sources::Sources;
@@ -65,37 +63,21 @@ pub use mount_sources::{MountFacts, paths_to_locate};
 use mounts::Storage;
 pub use policy::adapt_to_policy;
 use service::Context;
-pub use shared_networks::SharedNetwork;
-
-/// The rules of an earlier release, oldest first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Earlier {
-    /// The rules of commit ecad3002.
-    FirstFormat,
-    /// The rules of commit d35e3099: the current format without [`model::services::ONE_HOST_LABEL`] and what comes with it.
-    SecondFormat,
-}
-
-/// By the names of services.
-pub type EarlierServices = std::collections::BTreeMap<String, Earlier>;
+pub use shared_networks::{SharedNetwork, may_share_networks};
 
 /// The flags of `tepui apply` and the facts about the cluster that affect the translation.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Options {
     /// The memory limit in MB of services that have none.
     pub default_memory_limit: Option<f64>,
-    /// The services that keep the rules of an earlier release, because they run under them and are unchanged.
-    pub earlier: EarlierServices,
-    /// The [`ADDITIONS`] that services go without, because they were deployed without them and are unchanged.
-    pub lacking: LackingBehaviours,
+    /// The services that join no shared network besides those of their deployed definitions, because they are unchanged.
+    pub with_deployed_networks: BTreeSet<String>,
     /// The app or job of each service that is in the cluster already.
     pub deployed: std::collections::BTreeMap<String, api::definition::Definition>,
     /// Whether only the names of objects and volumes are needed, so that the sources of mounts need not be readable.
     pub is_for_removal: bool,
     /// Whether published ports take any free host port.
     pub dynamic_ports: bool,
-    /// Whether an agent's version has neither published ports nor service addresses.
-    pub has_old_agents: bool,
     /// Whether a workload policy forbids the host's network.
     pub is_host_forbidden: bool,
     /// The names of the cluster's networks.

@@ -40,7 +40,6 @@ pub(super) struct Layout<'a> {
     pub mounts: &'a [Candidate],
     /// The paths of the volumes that exist, also on unreachable agents.
     pub volumes: &'a BTreeSet<String>,
-    pub has_subpaths: bool,
 }
 
 /// A mount whose place has been decided.
@@ -97,7 +96,7 @@ impl Layout<'_> {
         placed.into_iter().map(|placed| placed.place).collect()
     }
 
-    /// The place of a mount without regard to nested mounts and to agents. Earlier releases knew no other.
+    /// The place of a mount without regard to nested mounts and to agents.
     pub fn by_spelling(&self, mount: &Candidate) -> MountPlace {
         if mount.looks_like_host_path { MountPlace::Host } else { self.apart(mount) }
     }
@@ -133,7 +132,7 @@ impl Layout<'_> {
     fn sees_writes(&self, mount: &Candidate) -> bool {
         let joins = |inner: &Candidate| match &inner.kept {
             Some(place) => is_subpath(place),
-            None => self.has_subpaths && !inner.is_literal && !self.has_volume(inner),
+            None => !inner.is_literal && !self.has_volume(inner),
         };
         self.mounts.iter().filter(|other| other.is_writable).any(|writer| {
             mount.real.starts_with(&writer.real) || (writer.real.starts_with(&mount.real) && joins(writer))
@@ -169,7 +168,7 @@ impl Layout<'_> {
             return place;
         }
 
-        let is_written_below = self.has_subpaths && sees_writes && !self.is_below_writer(mount);
+        let is_written_below = sees_writes && !self.is_below_writer(mount);
         if has_writer || is_written_below { self.whole_volume(mount) } else { self.apart(mount) }
     }
 
@@ -186,19 +185,14 @@ impl Layout<'_> {
         let outer =
             placed.iter().rev().filter(holds).max_by_key(|outer| outer.mount.real.components().count())?;
         let place = below(&outer.place, mount.real.strip_prefix(&outer.mount.real).ok()?)?;
-        let is_possible = if place == MountPlace::Host {
-            !mount.local.has_files() || mount.on_agents == Some(HostPath::Present)
-        } else {
-            self.has_subpaths || !is_subpath(&place)
-        };
+        let is_possible = place != MountPlace::Host
+            || !mount.local.has_files()
+            || mount.on_agents == Some(HostPath::Present);
         is_possible.then_some(place)
     }
 
     /// The mount's place in the volume of a parent directory that is no longer mounted, and has its data.
     fn join_former_mount(&self, mount: &Candidate) -> Option<MountPlace> {
-        if !self.has_subpaths {
-            return None;
-        }
         let name = Path::new(&mount.name);
         // The volume of `..` can't be told from that of `.`, nor that of `./a/b` from that of `./a.b`.
         let parents = name

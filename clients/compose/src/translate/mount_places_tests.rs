@@ -46,7 +46,7 @@ fn candidate(text: &str) -> Candidate {
     mount
 }
 
-fn check(mounts: &str, volumes: &str, expected: &str, has_subpaths: bool) {
+fn check(mounts: &str, volumes: &str, expected: &str) {
     let mut candidates: Vec<Candidate> = mounts.split(',').map(candidate).collect();
     let written: Vec<_> =
         candidates.iter().filter(|mount| mount.is_writable).map(|mount| mount.real.clone()).collect();
@@ -56,8 +56,7 @@ fn check(mounts: &str, volumes: &str, expected: &str, has_subpaths: bool) {
         mount.looks_like_host_path = mount.is_absolute && !is_config;
     }
     let volumes = volumes.split_whitespace().map(|name| format!("/shop/{name}")).collect();
-    let decide =
-        |mounts: &[Candidate]| Layout { stack: "shop", mounts, volumes: &volumes, has_subpaths }.decide();
+    let decide = |mounts: &[Candidate]| Layout { stack: "shop", mounts, volumes: &volumes }.decide();
     let mut expected: Vec<MountPlace> = expected.split_whitespace().map(place).collect();
     assert_eq!(decide(&candidates), expected, "{mounts}");
     candidates.reverse();
@@ -84,7 +83,7 @@ fn nested_path_is_part_of_its_parent() {
         ("$/a was=host, ./a/b ro, ./a/c", "host copy bind.a.c"),
         ("./a, ./a/b ro literal", "bind.a copy"),
     ] {
-        check(mounts, "", expected, true);
+        check(mounts, "", expected);
     }
 }
 
@@ -101,7 +100,7 @@ fn absolute_path_in_the_project_is_a_project_path_unless_an_agent_may_have_it() 
         ("$/a ro agent-has, $/f file agent-has", "copy bind.f"),
         ("$/a ro agent-has, $/a/b agent-has", "host host"),
     ] {
-        check(mounts, "", expected, true);
+        check(mounts, "", expected);
     }
 }
 
@@ -125,12 +124,6 @@ fn mount_with_data_keeps_its_place() {
         // A writer of the same source is added.
         ("./a, ./a/b, ./a/b ro was=copy", "", "bind.a bind.a/b bind.a/b"),
     ] {
-        check(mounts, volumes, expected, true);
+        check(mounts, volumes, expected);
     }
-}
-
-#[test]
-fn old_cluster_gets_no_new_subpath() {
-    check("./a, ./a/b, ./a/c ro, ./d ro, ./d/e", "", "bind.a bind.a.b copy copy bind.d.e", false);
-    check("./a, ./a/b was=bind.a/b", "bind.a", "bind.a bind.a/b", false);
 }

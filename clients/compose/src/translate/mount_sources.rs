@@ -11,7 +11,6 @@ use model::project_files::{SINGLE_FILE, is_project_volume};
 use model::stack_networks::NETWORKS_LABEL;
 use model::stacks::{HostPath, MountPlace, RecordedMount};
 
-use super::behaviours::Behaviour;
 use super::deploy::Replicas;
 use super::in_place::{self, InPlace};
 use super::mount_places::{Candidate, Layout, below, volume_path};
@@ -38,8 +37,6 @@ pub struct MountFacts {
     pub on_agents: BTreeMap<String, HostPath>,
     /// Those left out of `on_agents` only because of unreachable agents that have no data of the stack's host paths.
     pub not_on_reachable_agents: BTreeSet<String>,
-    /// Whether a server or an agent is too old to mount a subdirectory of a volume.
-    pub lacks_subpaths: bool,
     /// Whether only its spelling decides about a new mount, because the services couldn't be placed otherwise.
     pub is_literal: bool,
     /// Whether this machine is none of the agents' hosts, so that a host path never has this machine's files.
@@ -135,9 +132,7 @@ impl Sources {
             }
         }
 
-        let has_subpaths = !facts.lacks_subpaths;
-        let layout =
-            Layout { stack: &context.stack, mounts: &candidates, volumes: &facts.volumes, has_subpaths };
+        let layout = Layout { stack: &context.stack, mounts: &candidates, volumes: &facts.volumes };
         let places = inside.into_iter().zip(&candidates).zip(layout.decide());
         let all: Vec<Decided<'_>> =
             places.map(|((bind, mount), place)| Decided { bind, mount, place }).collect();
@@ -255,7 +250,6 @@ fn candidate(
 
     Some(Candidate {
         is_literal: is_literal
-            || !service.has(Behaviour::WritableFiles)
             || is_global(service)
             || is_left_out_of_images(context.project, bind, &name)
             || (kept.is_none() && would_be_copied && !can_be_copied(&bind.path)),
@@ -319,7 +313,7 @@ fn deployed_place(
         if !bind.is_writable {
             return Some(MountPlace::Copy);
         }
-        // Earlier formats mount every file read-only.
+        // The deployed service may have a read-only copy of a writable file.
         let volume = volume_path(&service.context.stack, name);
         return (bind.local == Local::File).then_some(MountPlace::Volume { volume, subpath: String::new() });
     };
@@ -555,10 +549,8 @@ fn note_separation(service: &Service<'_>, inner: &Decided<'_>, all: &[Decided<'_
     }
 
     let advice = sharing_advice(service, inner, outer, rest);
-    let upgrade =
-        if context.options.mounts.lacks_subpaths { "first upgrade all servers and agents; " } else { "" };
     let message = format!(
-        "unlike on Docker, {} shares no new files with the mount of {} in {}; {upgrade}{advice}",
+        "unlike on Docker, {} shares no new files with the mount of {} in {}; {advice}",
         quoted(&inner.mount.name),
         quoted(&outer.mount.name),
         outer.bind.service

@@ -133,7 +133,7 @@ pub(super) fn read(project: &Project) -> Vec<Bind<'_>> {
 }
 
 /// The path that an item of `volumes` binds, if it does.
-pub(super) fn source_of(project: &Project, mount: &Node) -> Option<PathBuf> {
+fn source_of(project: &Project, mount: &Node) -> Option<PathBuf> {
     let source = mount.text("source").filter(|source| !source.is_empty())?;
     match mount.text("type")? {
         "bind" => Some(source.into()),

@@ -191,11 +191,9 @@ fn mounts_keep_their_places_after_an_upgrade_and_after_down() {
     let shop = Shop::with(&[("data/in/a", "1"), ("data/conf/b", "2"), ("spool/c", "3")]);
     let yaml = services(&["./data:/x", "./data/in:/x", "./data/conf:/x:ro", "${PWD}/spool:/x"]);
     let spool = shop.0.path().join("spool");
-    let old_cluster = Options {
-        mounts: MountFacts { lacks_subpaths: true, ..MountFacts::default() },
-        ..Options::default()
-    };
-    let old = shop.translate(&yaml, &old_cluster).unwrap();
+    let literal =
+        Options { mounts: MountFacts { is_literal: true, ..MountFacts::default() }, ..Options::default() };
+    let old = shop.translate(&yaml, &literal).unwrap();
     assert_eq!(sources(&old), ["shop/bind.data whole", "shop/bind.data.in whole", "copy", "host"]);
     let new = shop.translate(&yaml, &agents_with(HostPath::Missing, &[&spool])).unwrap();
     assert_eq!(sources(&new)[1..], ["shop/bind.data in", "shop/bind.data conf", "shop/bind.spool whole"]);
@@ -253,16 +251,13 @@ fn directory_that_cannot_be_copied_stays_a_host_path() {
 }
 
 #[test]
-fn subpath_of_a_named_volume_needs_a_valid_path_and_a_new_cluster() {
-    let translate = |subpath: &str, lacks_subpaths: bool| {
+fn subpath_of_a_named_volume_needs_a_valid_path() {
+    let translate = |subpath: &str| {
         let yaml = web(&format!(
             "volumes: [{{type: volume, source: data, target: /x, volume: {{subpath: {subpath}}}}}]"
         ));
-        let options =
-            Options { mounts: MountFacts { lacks_subpaths, ..MountFacts::default() }, ..Options::default() };
-        Shop::with(&[]).translate(&yaml, &options)
+        Shop::with(&[]).translate(&yaml, &Options::default())
     };
-    assert_eq!(sources(&translate("./a/b/", false).unwrap()), ["shop/data a/b"]);
-    assert!(translate("../a", false).unwrap_err().to_string().contains("not a valid subpath"));
-    assert!(translate("a", true).unwrap_err().to_string().contains("too old"));
+    assert_eq!(sources(&translate("./a/b/").unwrap()), ["shop/data a/b"]);
+    assert!(translate("../a").unwrap_err().to_string().contains("not a valid subpath"));
 }

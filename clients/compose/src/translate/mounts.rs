@@ -10,7 +10,6 @@ use model::named_volumes::parse_subpath;
 use model::project_files::{CopiedDirectories, Owners};
 use model::replicas::mount_point;
 
-use super::behaviours::Behaviour;
 use super::deploy::Replicas;
 use super::files::Reader;
 use super::mount_sources::{Source, Sources};
@@ -220,25 +219,18 @@ impl Builder<'_> {
         let Mount { node, target, .. } = mount;
         match (node.text("type").unwrap_or_default(), node.text("source").filter(|source| !source.is_empty()))
         {
-            ("volume", None) if service.has(Behaviour::AnonymousVolumes) => {
+            ("volume", None) => {
                 let copies_image_files = node.get("volume").is_none_or(|options| !options.flag("nocopy"));
                 self.mounts.anonymous.extend(mount_point(target).map(|target| (target, copies_image_files)));
             }
-            ("volume", None) if service.node.flag("read_only") => {
-                service.warn(node, "with read_only, an anonymous volume is an empty tmpfs");
-                self.add_tmpfs(node, target, "exec");
-            }
-            ("volume", None) => {}
             ("tmpfs", _) => {
                 let size = node.find(&["tmpfs", "size"]).and_then(Node::bytes).filter(|size| *size > 0);
                 let mode = node.find(&["tmpfs", "mode"]).and_then(Node::as_i64);
                 let options =
                     [size.map(|size| format!("size={size}")), mode.map(|mode| format!("mode={mode:o}"))];
                 let mut options: Vec<String> = options.into_iter().flatten().collect();
-                if !mount.is_writable && service.has(Behaviour::ReadOnlyTmpfs) {
+                if !mount.is_writable {
                     options.push("ro".to_owned());
-                } else if !mount.is_writable {
-                    service.note(node, "the tmpfs stays writable until the service's next update");
                 }
                 self.add_tmpfs(node, target, &options.join(","));
             }
@@ -257,35 +249,19 @@ impl Builder<'_> {
 
     /// Adds a tmpfs with the supported ones of its comma-separated options, and warns about the others.
     pub fn add_tmpfs(&mut self, node: &Node, target: &str, options: &str) {
-        let options = if self.service.has(Behaviour::ReadOnlyTmpfs) {
-            apply_read_only(options)
-        } else {
-            options.to_owned()
-        };
-
-        // An `ro` that is still there marks a service which also predates owners.
-        let applies_owner = self.service.has(Behaviour::TmpfsOwner)
-            && !options.split(',').any(|option| option.trim() == "ro");
+        let options = apply_read_only(options);
         let is_supported = |option: &&str| {
             let name = option.split('=').next().unwrap_or_default();
             matches!(name, "" | "size" | "mode" | "exec" | "noexec" | "rw" | "nosuid" | "nodev")
-                || (applies_owner && is_owner_option(option))
+                || is_owner_option(option)
         };
-        let (mut supported, unsupported): (Vec<&str>, Vec<&str>) =
+        let (supported, unsupported): (Vec<&str>, Vec<&str>) =
             options.split(',').map(str::trim).partition(is_supported);
-        if unsupported == ["ro"] {
-            self.service.warn_until_update(node, "the tmpfs option ro");
-        } else if !unsupported.is_empty() && unsupported.iter().copied().all(is_owner_option) {
-            self.service.warn_until_update(node, "the owner of a tmpfs");
-        } else if !unsupported.is_empty() {
+        if !unsupported.is_empty() {
             self.service
                 .warn(node, &format!("the tmpfs options {} have no effect", quoted(&unsupported.join(","))));
         }
 
-        // Without `uid` and `gid`, root owns the tmpfs. Drop `mode`: the intended owner needs the default to write.
-        if unsupported.iter().copied().any(is_owner_option) {
-            supported.retain(|option| !option.starts_with("mode="));
-        }
         self.mounts.tmpfs.push(format!("{target}:{}", supported.join(",")).trim_end_matches(':').to_owned());
     }
 
@@ -318,16 +294,6 @@ impl Builder<'_> {
         let mut external = external_of(&volume, subpath);
         if !copies_image_files {
             external.set_option("copy", false);
-        }
-
-        let is_deployed = self
-            .service
-            .deployed_volumes()
-            .iter()
-            .any(|deployed| deployed.external.get().is_some_and(|deployed| deployed.subpath().is_some()));
-        if subpath.is_some() && context.options.mounts.lacks_subpaths && !is_deployed {
-            self.service
-                .refuse(mount.node, "a server or an agent is too old for subpath; upgrade all of them");
         }
 
         self.mounts.volumes.push(definition::Volume { external: external.into(), ..mount.volume() });

@@ -9,7 +9,6 @@ use api::labels::SHARED_NETWORK_LABEL;
 use api::published::{ENDPOINT_MODE_LABEL, EXTERNAL_NETWORK_LABEL, stack_domain};
 use model::networks::IP_ADDRESS;
 
-use super::behaviours::Behaviour;
 use super::definition::Workload;
 use super::deploy::Replicas;
 use super::keys::{check_network, has_template, is_set};
@@ -59,10 +58,7 @@ impl Network {
             if !network.flag("external") {
                 let ipam = network.get("ipam").unwrap_or(network);
                 match subnets::network(context, key) {
-                    Some(Ok(subnet_network)) if service.has(Behaviour::StaticAddresses) => {
-                        with_subnets.push(subnet_network.name);
-                    }
-                    Some(Ok(_)) => service.warn_until_update(ipam, &format!("the subnet of {key}")),
+                    Some(Ok(subnet_network)) => with_subnets.push(subnet_network.name),
                     Some(Err(why)) => {
                         context.warn(ipam, &format!("network {key}: ipam has no effect: {why}"));
                     }
@@ -138,7 +134,6 @@ pub(super) fn static_addresses(
             .or(external.map(|declared| declared.text("name").unwrap_or(key)));
 
         match name.filter(|name| network.names().iter().any(|joined| joined == name)) {
-            _ if !service.has(Behaviour::StaticAddresses) => service.warn_until_update(node, "ipv4_address"),
             _ if service.is_job || replicas == Replicas::Global => {
                 service.warn(node, "ipv4_address has no effect for a job, or with mode: global");
             }
@@ -183,11 +178,7 @@ pub(super) fn add_parameters(workload: &mut Workload<'_>) {
     }
 
     // Scaling must not change the definition, so Marathon adapts the names to each replica.
-    let sets_names = if service.has(Behaviour::StableScaling) {
-        *replicas != Replicas::Global
-    } else {
-        replicas.is_single()
-    };
+    let sets_names = *replicas != Replicas::Global;
     add_hostname(service, network, sets_names, parameters);
 
     if network.is_overlay() {
@@ -199,36 +190,13 @@ pub(super) fn add_parameters(workload: &mut Workload<'_>) {
         }
     }
 
-    let keeps_root_domain = !network.is_overlay() || service.has(Behaviour::EmbeddedDns);
-    for (domain, _) in texts(service.node, "dns_search") {
-        if domain != "." || keeps_root_domain {
-            parameters.add("dns-search", domain);
-        }
-    }
-    add_dns_servers(service, network, parameters);
-}
-
-fn add_dns_servers(service: &Service<'_>, network: &Network, parameters: &mut Parameters) {
-    // Without the resolver at 127.0.0.11, the servers in `dns` replace the cluster's DNS.
-    let replaces_cluster_dns = network.is_overlay()
-        && (!service.has(Behaviour::EmbeddedDns) || service.context.options.has_old_agents);
-    let Some(servers) = service.node.get("dns").filter(|servers| !servers.items().is_empty()) else { return };
-    if replaces_cluster_dns && service.node.map("depends_on").next().is_some() {
-        return service
-            .warn(servers, "dns has no effect: it needs the cluster's DNS to find its dependencies");
-    }
-    if replaces_cluster_dns && service.context.project.services.len() > 1 {
-        service.warn(servers, "with its own dns servers it can't resolve the names of other services");
-    }
+    texts(service.node, "dns_search").for_each(|(domain, _)| parameters.add("dns-search", domain));
     texts(service.node, "dns").for_each(|(server, _)| parameters.add("dns", server));
 }
 
 /// The labels that affect how the service is found.
 pub(super) fn labels<'a>(workload: &'a Workload<'_>) -> Vec<(&'a str, &'a str)> {
     let service = workload.service;
-    if !service.has(Behaviour::EmbeddedDns) {
-        return Vec::new();
-    }
     let Some(first_network) = workload.network.names().first() else { return Vec::new() };
     let is_first_and_external = |key: &str| {
         let network = service.context.project.networks.get(key).filter(|network| network.flag("external"));

@@ -1,7 +1,7 @@
 //! Tests of the rules by which a project behaves as on one host.
 
+use super::Options;
 use super::tests::{Shop, stack, web};
-use super::{Earlier, Options};
 
 #[test]
 fn only_single_instances_that_leave_the_choice_to_us_get_the_home_agent() {
@@ -67,12 +67,8 @@ fn subnet_is_a_network_whose_range_avoids_the_static_addresses() {
 
     let outside = Shop::with(&[]).translate(&yaml("172.29.0.2", "bridge"), &Options::default());
     assert!(outside.unwrap_err().to_string().contains("outside the subnet"));
-    let earlier =
-        Options { earlier: [("web".to_owned(), Earlier::SecondFormat)].into(), ..Options::default() };
-    let unchanged = Shop::with(&[]).translate(&yaml("172.28.0.250", "bridge"), &earlier).unwrap();
-    for ignored in [unchanged, stack(&yaml("172.28.0.250", "macvlan"))] {
-        assert_eq!((ignored.objects.len(), ignored.warnings.len()), (2, 2));
-    }
+    let ignored = stack(&yaml("172.28.0.250", "macvlan"));
+    assert_eq!((ignored.objects.len(), ignored.warnings.len()), (2, 2));
 }
 
 #[test]

@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::behaviours::{Behaviour, Behaviours};
 use super::service::{Context, Service, Services, app_segment, texts};
 use super::{health, ids, schedule};
 use crate::Node;
@@ -24,17 +23,8 @@ pub(super) fn services<'a>(context: &'a Context<'a>) -> Services<'a> {
 
     let mut services = Services::new();
     for (name, node) in service_nodes {
-        let behaviours = Behaviours::decide(name, context.options);
-        let mut service = Service {
-            context,
-            name,
-            node,
-            behaviours,
-            is_job: false,
-            phase: 0,
-            depth: 0,
-            link_aliases: Vec::new(),
-        };
+        let mut service =
+            Service { context, name, node, is_job: false, phase: 0, depth: 0, link_aliases: Vec::new() };
         service.is_job = schedule::is_scheduled(node)
             || must_complete.contains(name.as_str())
             || runs_once(&service, must_be_healthy.contains(name.as_str()));
@@ -62,27 +52,12 @@ fn runs_once(service: &Service<'_>, must_be_healthy: bool) -> bool {
 
     let policy = node.find(&["deploy", "restart_policy", "condition"]).or(node.get("restart"));
     let Some(policy) = policy else { return false };
-    let text = policy.as_str().unwrap_or_default();
-    let never_restarts = matches!(text, "no" | "none");
+    let never_restarts = matches!(policy.as_str(), Some("no" | "none"));
 
-    // The first format has no restart policies, so it treats a service that never restarts as a job. In later formats, such a
-    // service stays a job only if it is deployed as one and has succeeded.
-    let looks_like_job = never_restarts && !must_be_healthy && node.list("ports").is_empty();
-    if service.has(Behaviour::Lifecycle) {
-        return looks_like_job
-            && service
-                .deployed()
-                .and_then(api::definition::Definition::job)
-                .is_some_and(|job| !job.last_success.as_str().is_empty());
-    }
-
-    if (never_restarts && !looks_like_job) || text.starts_with("on-failure") {
-        service.warn(
-            policy,
-            &format!("it restarts after every exit until its next update, or {}", service.recreate_command()),
-        );
-    }
-    looks_like_job
+    // A service that never restarts may be deployed as a job. It stays one once it has succeeded, or it would run again.
+    let job = service.deployed().and_then(api::definition::Definition::job);
+    let has_succeeded = job.is_some_and(|job| !job.last_success.as_str().is_empty());
+    never_restarts && !must_be_healthy && node.list("ports").is_empty() && has_succeeded
 }
 
 /// Refuses names that give an empty ID, or the same ID as another service.

@@ -2,7 +2,6 @@
 
 use api::definition::Parameter;
 
-use super::behaviours::Behaviour;
 use super::keys::is_set;
 use super::service::{Service, quoted, scalar, texts};
 use crate::Node;
@@ -71,15 +70,13 @@ pub(super) fn read(service: &Service<'_>) -> Parameters {
     if let Some(score) = node.get("oom_score_adj") {
         if !score.as_i64().is_some_and(i64::is_negative) {
             parameters.add("oom-score-adj", &scalar(score));
-        } else if service.has(Behaviour::LowestOomScore) {
+        } else {
             // 0 protects the service with the lowest score that agents give.
             parameters.add("oom-score-adj", "0");
         }
     }
 
-    if service.has(Behaviour::Init)
-        && let Some(init) = node.get("init").and_then(Node::as_bool)
-    {
+    if let Some(init) = node.get("init").and_then(Node::as_bool) {
         parameters.add("init", &init.to_string());
     }
 
@@ -143,14 +140,13 @@ fn add_isolation(service: &Service<'_>, parameters: &mut Parameters) {
         }
 
         match option.split_once(['=', ':']).unwrap_or((option, "")) {
-            ("no-new-privileges", _) | ("seccomp", "unconfined" | "socketcall") => {
-                parameters.add("security-opt", option);
-            }
-            ("apparmor", "unconfined") if service.has(Behaviour::AppArmorUnconfined) => {
+            ("no-new-privileges", _)
+            | ("seccomp", "unconfined" | "socketcall")
+            | ("apparmor", "unconfined") => {
                 parameters.add("security-opt", option);
             }
             // Containers have no SELinux labels.
-            ("label", _) | ("apparmor", "unconfined") => {}
+            ("label", _) => {}
             // Docker's names for its default profiles.
             ("seccomp", "builtin") | ("apparmor", "docker-default") => {}
             (name, _) => {

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::behaviours::Behaviour;
 use super::definition::Workload;
 use super::deploy::{Replicas, selects_agents};
 use crate::stack::PlacementSet;
@@ -43,7 +42,7 @@ fn data<'a>(workload: &'a Workload<'_>) -> impl Iterator<Item = Data<'a>> {
         data.extend(workload.mounts.named.iter().map(|volume| Data::Volume(&volume.path)));
         data.extend(workload.mounts.shared_host_paths.iter().map(|path| Data::HostPath(path)));
     }
-    if workload.uses_host() && workload.service.has(Behaviour::OneHost) {
+    if workload.uses_host() {
         data.push(Data::Host(workload.service.name));
     }
     data.into_iter()

@@ -6,7 +6,6 @@ use std::net::Ipv4Addr;
 use api::definition::{AppDefinition, Definition, Port, Scalars};
 use api::published::{self, INGRESS_ONLY_LABEL, PUBLISH_LABEL, Publication};
 
-use super::behaviours::Behaviour;
 use super::network::Network;
 use super::service::{Service, quoted, texts};
 use crate::{Location, Node};
@@ -107,11 +106,7 @@ impl Ports {
         let [deployed_ports, new_ports] = [deployed, app.port_mappings()]
             .map(|mappings| BTreeSet::from_iter(published::of_mappings(mappings)));
         let is_unchanged = !deployed_ports.is_empty() && deployed_ports == new_ports;
-        if is_unchanged || !service.has(Behaviour::PublishedPorts) || service.context.options.has_old_agents {
-            Form::HostPort
-        } else {
-            Form::Published
-        }
+        if is_unchanged { Form::HostPort } else { Form::Published }
     }
 
     /// Adds an entry of `ports`, merging TCP and UDP entries of the same port. Returns a warning if it can't be followed exactly.

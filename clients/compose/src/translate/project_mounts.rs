@@ -9,7 +9,6 @@ use std::path::Path;
 use api::definition::{self, External};
 use model::project_files::{CopiedDirectory, SINGLE_FILE, SOURCE_PREFIX};
 
-use super::behaviours::Behaviour;
 use super::deploy::Replicas;
 use super::files::FileError;
 use super::large_directory;
@@ -46,7 +45,7 @@ impl Builder<'_> {
         if !source.path.exists() && self.has_deployed_content(mount.target) {
             return self.keep_deployed_copy(mount, source);
         }
-        // Earlier releases accept this mount with `--strict`, so its warnings become notes.
+        // `--strict` accepts this mount as it is spelled, so its warnings become notes.
         let context = self.service.context;
         let others = context.warnings.take();
         self.add_copy(mount, source);
@@ -54,7 +53,6 @@ impl Builder<'_> {
     }
 
     fn add_copy(&mut self, mount: Mount<'_>, source: &ProjectPath) {
-        let service = self.service;
         let path = source.path.as_path();
         let shown = quoted(&source.name);
         let exists = path.exists();
@@ -63,12 +61,9 @@ impl Builder<'_> {
         }
 
         let subpath = source.subpath.as_deref();
-        let mut payload = Payload { path, shown: &shown, volume: source.volume.as_deref(), subpath };
-        if path.is_file() && subpath.is_none() {
-            if payload.volume.is_some() && service.has(Behaviour::WritableFiles) {
-                return self.add_writable_file(mount, source, payload);
-            }
-            payload.volume = None;
+        let payload = Payload { path, shown: &shown, volume: source.volume.as_deref(), subpath };
+        if path.is_file() && subpath.is_none() && payload.volume.is_some() {
+            return self.add_writable_file(mount, source, payload);
         }
 
         let file_count_before = self.mounts.files.len();
@@ -77,10 +72,8 @@ impl Builder<'_> {
 
         if payload.volume.is_some() {
             self.add_project_volume(mount, source);
-            if service.has(Behaviour::FileOwners) {
-                self.mounts.owners.append(&mut self.reader.directories);
-            }
-            if service.has(Behaviour::ProjectDirectories) && !is_large {
+            self.mounts.owners.append(&mut self.reader.directories);
+            if !is_large {
                 let mut copy = CopiedDirectory { only: source.subpath.clone(), ..CopiedDirectory::default() };
                 if self.mounts.files.len() == file_count_before {
                     self.keep_files_of_empty_directory(mount, &shown);
@@ -89,14 +82,9 @@ impl Builder<'_> {
                 }
                 self.mounts.copied.insert(mount.target.to_owned(), copy);
             }
-        } else if !path.is_dir() {
-            if mount.is_writable && is_made_for_writing(path) {
-                service.warn_until_update(mount.node, &format!("writing to {shown}"));
-            }
-        } else if !is_large {
+        } else if path.is_dir() && !is_large {
             // The tmpfs hides the image's files, as a bind mount would. Agents mount it read-only if its mode is read-only.
-            let mode = if service.has(Behaviour::ProjectDirectories) { "mode=555" } else { "mode=755" };
-            self.add_tmpfs(mount.node, mount.target, mode);
+            self.add_tmpfs(mount.node, mount.target, "mode=555");
         }
     }
 

@@ -1,25 +1,11 @@
 //! Translates `bind.propagation`: whether a read-only host path receives what the host mounts below it later.
 //!
-//! A service with such a path has the label even if its list is empty. By that, agents tell it from the services of earlier
-//! releases, which ignored the key and propagated to every path.
+//! A service with such a path has the label even if its list is empty. Without the label, agents propagate to every path.
 
-use api::definition::{Definition, Volume};
-use api::labels::PROPAGATION_LABEL;
-
-use super::behaviours::Behaviour;
-use super::mounts::{Builder, Mount, TIME_ZONE_FILES};
+use super::mounts::{Builder, Mount};
 use super::service::{Service, texts};
 use crate::Node;
 use crate::stack::Hazard;
-
-/// Whether a deployed service has the label, or needs none.
-pub(super) fn is_applied(deployed: &Definition) -> bool {
-    let needs_label = |volume: &Volume| {
-        let path = volume.host_path.as_str();
-        volume.mode.as_str() == "RO" && path.starts_with('/') && !TIME_ZONE_FILES.contains(&path)
-    };
-    deployed.label(PROPAGATION_LABEL).is_some() || !deployed.volumes().iter().any(needs_label)
-}
 
 /// The mount's `propagation`, unless it is Docker's default.
 fn requested(mount: Mount<'_>) -> Option<&Node> {
@@ -59,16 +45,9 @@ impl Builder<'_> {
             return;
         }
 
-        if service.has(Behaviour::Propagation) {
-            let targets = self.mounts.propagated.get_or_insert_default();
-            if is_propagated {
-                targets.insert(mount.target.to_owned());
-            }
-        } else if !is_propagated {
-            service.note(
-                mount.node,
-                "what the host mounts below this path stays writable until the service's next update",
-            );
+        let targets = self.mounts.propagated.get_or_insert_default();
+        if is_propagated {
+            targets.insert(mount.target.to_owned());
         }
     }
 
@@ -83,7 +62,8 @@ impl Builder<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use api::labels::PROPAGATION_LABEL;
+
     use crate::translate::Options;
     use crate::translate::tests::{Shop, web};
 
@@ -97,16 +77,9 @@ mod tests {
             ("'/srv:/a:ro,rprivate', '/:/b:ro,rslave', '/mnt:/c:ro,shared'", Some(r#"["/b","/c"]"#)),
         ] {
             let file = web(&format!("volumes: [{volumes}]"));
-            let translate = |options: &Options| {
-                Shop::with(&[]).translate(&file, options).unwrap().objects.remove(0).definition
-            };
-            let mut options = Options { time_zone_files: true, ..Options::default() };
-            let current = translate(&options);
-            assert_eq!(current.label(PROPAGATION_LABEL), expected, "{volumes}");
-            assert!(is_applied(&current), "{volumes}");
-
-            options.lacking.insert("web".to_owned(), [Behaviour::Propagation].into());
-            assert_eq!(is_applied(&translate(&options)), expected.is_none(), "{volumes}");
+            let options = Options { time_zone_files: true, ..Options::default() };
+            let stack = Shop::with(&[]).translate(&file, &options).unwrap();
+            assert_eq!(stack.objects[0].definition.label(PROPAGATION_LABEL), expected, "{volumes}");
         }
     }
 }

@@ -4,7 +4,6 @@ use api::definition::{Definition, ResourceLimits};
 use model::services::NOMINAL_CPU_MILLI;
 use serde_json::{Value, json};
 
-use super::behaviours::Behaviour;
 use super::definition::Workload;
 use super::service::{Context, Service, texts};
 use crate::{Node, Problem};
@@ -84,19 +83,14 @@ fn cpu_limit(service: &Node) -> Option<f64> {
     cpus_at(service, &["deploy", "resources", "limits", "cpus"]).or(cpus_at(service, &["cpus"]))
 }
 
-/// Whether the service reserves or limits CPUs.
-pub(super) fn has_cpus(service: &Node) -> bool {
-    reserved_cpus(service).is_some() || cpu_limit(service).is_some()
-}
-
-pub(super) fn is_nominal(deployed: &Definition) -> bool {
-    deployed.amount("cpus").is_some_and(|cpus| cpus <= NOMINAL_CPUS)
+fn is_nominal(definition: &Definition) -> bool {
+    definition.amount("cpus").is_some_and(|cpus| cpus <= NOMINAL_CPUS)
 }
 
 /// The request without a reservation. A nominal one would throttle a service whose request is its limit.
 fn default_cpus(service: &Service<'_>) -> f64 {
     let is_limited = cpu_limit(service.node).is_some() || service.context.options.limits_are_requests;
-    if service.has(Behaviour::NominalCpus) && !is_limited { NOMINAL_CPUS } else { DEFAULT_CPUS }
+    if is_limited { DEFAULT_CPUS } else { NOMINAL_CPUS }
 }
 
 fn megabytes(size: &Node) -> Option<f64> {
@@ -185,23 +179,19 @@ pub(super) fn note(context: &Context<'_>, workloads: &[Workload<'_>]) -> Option<
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use crate::translate::Options;
     use crate::translate::tests::{Shop, web};
 
     #[test]
-    fn only_a_new_service_without_a_cpu_limit_has_a_nominal_request() {
+    fn only_a_service_without_a_cpu_limit_has_a_nominal_request() {
         let plain = Options::default();
         let team = Options { limits_are_requests: true, ..Options::default() };
-        let lacking = [("web".to_owned(), [Behaviour::NominalCpus].into())].into();
-        let deployed = Options { lacking, ..Options::default() };
         for (keys, options, expected) in [
             ("init: true", &plain, 0.01),
             ("mem_limit: 1g", &plain, 0.01),
             ("cpus: 2", &plain, 0.1),
             ("deploy: {resources: {reservations: {cpus: '0.5'}}}", &plain, 0.5),
             ("init: true", &team, 0.1),
-            ("init: true", &deployed, 0.1),
         ] {
             let stack = Shop::with(&[]).translate(&web(keys), options).unwrap();
             assert_eq!(stack.objects[0].definition.amount("cpus"), Some(expected), "{keys}");

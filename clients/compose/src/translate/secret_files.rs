@@ -6,7 +6,6 @@ use api::definition::SecretFile;
 use model::project_files::{Owner, SINGLE_FILE};
 use model::secrets::SecretPath;
 
-use super::behaviours::Behaviour;
 use super::files::{Content, FileError};
 use super::mounts::{Builder, Mount, is_name_char, relative_path};
 use super::project_mounts::Payload;
@@ -29,24 +28,12 @@ pub(super) struct Access {
 }
 
 impl Builder<'_> {
-    /// Reads `mode`, `uid` and `gid`. Earlier formats can't set an owner, so they make a non-root file readable by all instead.
+    /// Reads `mode`, `uid` and `gid`.
     fn read_access(&self, item: &Node) -> Access {
         let service = self.service;
         let mode =
             item.text("mode").and_then(|mode| u32::from_str_radix(mode, 8).ok()).map(|mode| mode & 0o777);
         let ids = ["uid", "gid"].map(|key| item.get(key));
-
-        if !service.has(Behaviour::FileOwners) {
-            let Some(id) = ids.into_iter().flatten().find(|id| id.as_str() != Some("0")) else {
-                return Access { mode, owner: None };
-            };
-            service.warn_until_update(id, "a secret's uid or gid");
-            // Everyone may read the file, and may execute it if anyone could.
-            return Access {
-                mode: mode.map(|mode| mode | 0o444 | if mode & 0o111 == 0 { 0 } else { 0o111 }),
-                owner: None,
-            };
-        }
 
         let [uid, gid] = ids.map(|id| {
             let text = scalar(id?);
@@ -171,8 +158,7 @@ impl Builder<'_> {
             // An explicit `mode` wins over the file's own mode and owner, and those over the defaults.
             let mut mode = access.mode.unwrap_or(if is_executable { 0o555 } else { 0o444 });
             let mut owner = access.owner;
-            if self.service.has(Behaviour::FileOwners)
-                && access.mode.is_none()
+            if access.mode.is_none()
                 && let Some((file_mode, file_owner)) = own_access
             {
                 mode = file_mode;

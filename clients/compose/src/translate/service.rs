@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::definition::{Definition, Volume};
 
 use super::Options;
-use super::behaviours::{Behaviour, Behaviours};
 use crate::stack::Hazard;
 use crate::{Node, Problem, Project};
 
@@ -71,7 +70,6 @@ pub(super) struct Service<'a> {
     pub context: &'a Context<'a>,
     pub name: &'a str,
     pub node: &'a Node,
-    pub behaviours: Behaviours,
     pub is_job: bool,
     pub phase: usize,
     /// The length of its longest chain of dependencies.
@@ -81,23 +79,6 @@ pub(super) struct Service<'a> {
 }
 
 impl Service<'_> {
-    pub fn has(&self, behaviour: Behaviour) -> bool {
-        self.behaviours.has(behaviour)
-    }
-
-    /// Warns about a key whose [`Behaviour`] the service lacks.
-    pub fn warn_until_update(&self, node: &Node, feature: &str) {
-        self.warn(
-            node,
-            &format!("{feature} has no effect until its next update, or {}", self.recreate_command()),
-        );
-    }
-
-    /// The command that replaces it, in backticks.
-    pub fn recreate_command(&self) -> String {
-        format!("`tepui compose -p {} up -d --force_recreate {}`", self.context.stack, self.name)
-    }
-
     /// Its app or job in the cluster.
     pub fn deployed(&self) -> Option<&Definition> {
         self.context.options.deployed.get(self.name)

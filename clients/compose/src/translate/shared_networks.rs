@@ -9,7 +9,6 @@ use api::definition::Definition;
 use api::labels::SHARED_NETWORK_LABEL;
 use model::networks::{MAX_INTERFACES, check_name};
 
-use super::behaviours::Behaviour;
 use super::service::{Context, Service};
 use super::subnets;
 use crate::stack::LABEL;
@@ -44,7 +43,7 @@ fn external_name<'a>(project: &'a Project, key: &str) -> Option<&'a str> {
 }
 
 /// Whether any network of the service may be a shared one.
-pub(super) fn is_requested(project: &Project, service: &Node) -> bool {
+pub fn may_share_networks(project: &Project, service: &Node) -> bool {
     service.map("networks").any(|(key, _)| given_name(project, key).or(external_name(project, key)).is_some())
 }
 
@@ -126,7 +125,9 @@ pub(super) fn join(service: &Service<'_>, overlays: &mut Vec<String>) {
         if overlays.len() >= MAX_INTERFACES {
             let why = format!("a container has at most {MAX_INTERFACES} interfaces");
             service.note(attachment, &format!("it meets no other project in the network {key}: {why}"));
-        } else if service.has(Behaviour::SharedNetworks) || is_deployed_in(service, &overlay) {
+        } else if !service.context.options.with_deployed_networks.contains(service.name)
+            || is_deployed_in(service, &overlay)
+        {
             overlays.push(overlay);
         } else if let Some(network) = service.context.project.networks.get(key) {
             let stack = &service.context.stack;
@@ -223,7 +224,7 @@ mod tests {
             let deployed = translate(keys, &before);
             let options = Options {
                 deployed: [("app".to_owned(), deployed.objects[0].definition.clone())].into(),
-                lacking: [("app".to_owned(), [Behaviour::SharedNetworks].into())].into(),
+                with_deployed_networks: ["app".to_owned()].into(),
                 ..now
             };
             let stack = translate(keys, &options);

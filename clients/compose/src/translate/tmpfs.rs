@@ -1,5 +1,5 @@
-//! Spells a read-only tmpfs. Earlier schedulers and agents refuse the option `ro`, but all agents mount the tmpfs of a
-//! service read-only if its mode is 555.
+//! Spells a read-only tmpfs: agents mount the tmpfs of a service read-only if its mode is 555. Deployed services have that
+//! spelling, so `ro` would restart them.
 
 /// The last option of a read-only tmpfs. A project's directory has that mode too, but as its only option.
 const READ_ONLY: &str = ",mode=555";
@@ -19,16 +19,6 @@ pub(super) fn apply_read_only(options: &str) -> String {
     words.retain(|word| !matches!(word.split('=').next(), Some("mode" | "uid" | "gid")));
     words.push("nodev");
     words.join(",") + READ_ONLY
-}
-
-/// Whether a value of the Docker parameter `tmpfs` comes from a read-only tmpfs.
-pub(super) fn is_read_only(parameter: &str) -> bool {
-    parameter.ends_with(READ_ONLY)
-}
-
-/// Whether a tmpfs of the form `TARGET:OPTIONS` is writable and has the option `uid` or `gid`.
-pub(super) fn has_owner(tmpfs: &str) -> bool {
-    tmpfs.split_once(':').is_some_and(|(_, options)| apply_read_only(options).split(',').any(is_owner_option))
 }
 
 pub(super) fn is_owner_option(option: &str) -> bool {

@@ -1,18 +1,15 @@
-//! Pins both formats of the translation to golden files, which hold what release d35e3099 made of the projects here,
-//! and what the optional fields of `tepui.stack.one_host` add.
+//! Pins the translation to golden files.
 //!
-//! A service whose definition changes is restarted by the first `tepui apply` after an upgrade. So the files never
-//! change: a new key gets a new project, and a different translation a new format. `UPDATE=1` writes only missing files.
+//! A service whose definition changes is restarted by the first `tepui apply` after an upgrade, so a change of these files
+//! belongs in the changelog. `UPDATE=1` rewrites them.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::{env, fs};
 
-use api::definition::Definition;
 use compose::build::BuildOptions;
-use compose::stack::{Kind, Stack};
-use compose::translate::{ADDITIONS, Earlier, Options, translate};
+use compose::stack::Stack;
+use compose::translate::{Options, translate};
 use model::image_pull::{ImageHealthcheck, ImageInfo};
 use serde_json::{Value, json};
 
@@ -26,16 +23,10 @@ const FILES: [(&str, &str); 4] = [
     ("Dockerfile", "FROM scratch\n"),
 ];
 
-/// Translates `PROJECT.yaml` in a format, and completes the stack as `tepui apply` does.
-fn translate_project(
-    project: &str,
-    files: &[(&str, &str)],
-    name: &str,
-    format: u8,
-    mut options: Options,
-) -> Stack {
+/// Translates `PROJECT.yaml`, and completes the stack as `tepui apply` does.
+fn translate_project(project: &str, name: &str, options: &Options) -> Stack {
     let directory = tempfile::tempdir().unwrap();
-    for (path, content) in files {
+    for (path, content) in FILES {
         let path = directory.path().join(path);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(&path, content).unwrap();
@@ -48,13 +39,7 @@ fn translate_project(
         ..compose::Options::default()
     };
     let project = compose::load(&load).unwrap();
-    if let Some(rules) = [Earlier::FirstFormat, Earlier::SecondFormat].get(usize::from(format) - 1) {
-        options.earlier = project.services.keys().map(|name| (name.clone(), *rules)).collect();
-    }
-    // As `tepui apply` decides for unchanged services that a release has deployed.
-    let additions = ADDITIONS.map(|addition| addition.behaviour);
-    options.lacking = project.services.keys().map(|name| (name.clone(), additions.into())).collect();
-    let mut stack = translate(&project, &options).unwrap();
+    let mut stack = translate(&project, options).unwrap();
     for set in 0..stack.placement_sets.len() {
         stack.pin(set, "m1");
     }
@@ -82,23 +67,22 @@ fn describe(stack: &Stack) -> BTreeMap<String, Value> {
 }
 
 fn assert_golden(project: &str, name: &str, options: &Options) {
-    for (format, suffix) in [(1, "format1"), (2, "format2"), (3, "one_host")] {
-        let actual = describe(&translate_project(project, &FILES, name, format, options.clone()));
-        let file = format!("{DIRECTORY}/{project}.{suffix}.json");
-        if env::var_os("UPDATE").is_some() && !Path::new(&file).exists() {
-            fs::write(&file, format!("{:#}\n", json!(actual))).unwrap();
-        }
-        let golden = fs::read(&file).unwrap_or_else(|error| panic!("failed to read {file}: {error}"));
-        let golden: BTreeMap<String, Value> = serde_json::from_slice(&golden).unwrap();
-        assert_eq!(Vec::from_iter(actual.keys()), Vec::from_iter(golden.keys()), "{file}");
-        for (key, value) in &actual {
-            assert!(*value == golden[key], "{key} differs from {file}; it is now {value:#}");
-        }
+    let actual = describe(&translate_project(project, name, options));
+    let file = format!("{DIRECTORY}/{project}.json");
+    if env::var_os("UPDATE").is_some() {
+        fs::write(&file, format!("{:#}\n", json!(actual))).unwrap();
+    }
+
+    let golden = fs::read(&file).unwrap_or_else(|error| panic!("failed to read {file}: {error}"));
+    let golden: BTreeMap<String, Value> = serde_json::from_slice(&golden).unwrap();
+    assert_eq!(Vec::from_iter(actual.keys()), Vec::from_iter(golden.keys()), "{file}");
+    for (key, value) in &actual {
+        assert!(*value == golden[key], "{key} differs from {file}; it is now {value:#}");
     }
 }
 
 #[test]
-fn both_formats_match_their_golden_files() {
+fn translation_matches_its_golden_file() {
     let check = ImageHealthcheck {
         test: ["CMD-SHELL", "redis-cli ping"].map(str::to_owned).into(),
         interval: 5_000_000_000,
@@ -122,7 +106,7 @@ fn both_formats_match_their_golden_files() {
 }
 
 #[test]
-fn both_formats_match_their_golden_files_under_a_workload_policy() {
+fn translation_matches_its_golden_file_under_a_workload_policy() {
     let options = Options {
         default_memory_limit: Some(192.0),
         dynamic_ports: true,
@@ -133,38 +117,4 @@ fn both_formats_match_their_golden_files_under_a_workload_policy() {
         ..Options::default()
     };
     assert_golden("team", "lab/blog", &options);
-}
-
-/// The schedulers add defaults, so they store more keys than they were sent.
-fn assert_stored(sent: &Value, stored: &Value, path: &str) {
-    match sent {
-        Value::Object(fields) if !path.ends_with("/labels") => {
-            for (key, value) in fields.iter().filter(|(key, _)| *key != "schedule") {
-                assert_stored(value, &stored[key], &format!("{path}/{key}"));
-            }
-        }
-        Value::Array(items) => {
-            assert_eq!(items.len(), stored.as_array().map_or(0, Vec::len), "{path}");
-            items.iter().enumerate().for_each(|(index, item)| assert_stored(item, &stored[index], path));
-        }
-        Value::Number(number) => assert_eq!(number.as_f64(), stored.as_f64(), "{path}"),
-        _ => assert_eq!(sent, stored, "{path}"),
-    }
-}
-
-#[test]
-fn unchanged_services_of_a_release_keep_their_definitions() {
-    let stored = include_str!("deployed.json").replace("ebd7151cbaf41dd4", DIGEST);
-    let stored: Vec<Value> = serde_json::from_str(&stored).unwrap();
-    let read =
-        |json: &Value| if json["id"].is_null() { Definition::of_job(json) } else { Definition::of_app(json) };
-    let names = ["db", "My_Web", "seed"].map(str::to_owned);
-    let options =
-        Options { deployed: names.into_iter().zip(stored.iter().map(read)).collect(), ..Options::default() };
-    let stack = translate_project("deployed", &[("conf/a", "a")], "shop", 1, options.clone());
-    let workloads: Vec<_> = stack.objects.iter().filter(|object| object.kind != Kind::Network).collect();
-    assert_eq!(workloads.len(), stored.len());
-    for (object, stored) in workloads.into_iter().zip(options.deployed.values()) {
-        assert_stored(&object.definition.to_json(), &stored.to_json(), &object.id);
-    }
 }

@@ -58,7 +58,7 @@ async fn inspect(master: &Master, state: &mut AgentState, records: &Records) -> 
     state.volumes = Some(agent_records.map(|record| record.path.clone()).collect());
 
     // Each answer counts even if the other request has failed.
-    let features = ports.if_supported().map(|report| state.learn_features(report));
+    let features = ports.map(|report| state.learn_features(report));
     state.settings = flags.if_available()?.map(|answer| answer.flags);
     features.if_available().map(drop)
 }

@@ -9,7 +9,7 @@ use compose::translate::{self, paths_to_locate, translate};
 
 use super::{access, agents, dry_run, image_lookup, images, probes, project_files, secrets};
 use crate::Clients;
-use crate::logic::definitions::earlier_rules;
+use crate::logic::definitions::deployed;
 use crate::logic::planner::facts::{Answers, Facts, Halt, Question, Step};
 use crate::logic::planner::probes::Probes;
 use crate::logic::planner::snapshot::Snapshot;
@@ -109,7 +109,7 @@ async fn answer(
         }
         Question::Translation(options) => {
             let project = source.project().context("the files are not a Compose project")?;
-            let deployed = earlier_rules::deployed(project, snapshot);
+            let deployed = deployed::copies(project, snapshot);
             let stack = translate(project, &translate::Options { deployed, ..*options.clone() });
             answers.translations.insert(*options, stack);
         }

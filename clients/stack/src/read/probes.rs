@@ -92,9 +92,7 @@ async fn ports(master: &Master, facts: &Facts, names: &ByAgent<Vec<String>>) -> 
 
 async fn host_paths(master: &Master, facts: &Facts, paths: &[String]) -> ByAgent<BTreeMap<String, HostPath>> {
     let paths: &BTreeSet<&str> = &paths.iter().map(String::as_str).collect();
-    // Older agents don't know this request.
-    let agents = facts.agents.iter().filter(|state| state.keeps_files == Some(true));
-    let answers = ask_each(master, agents, "host paths", |_, client| async move {
+    let answers = ask_each(master, &facts.agents, "host paths", |_, client| async move {
         client.locate_paths(&facts.name, paths, "entries").await
     });
     by_id(answers.await)

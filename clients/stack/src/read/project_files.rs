@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::Context as _;
 use client::{Agent, Master, json_request, parse};
 use http::StatusCode;
-use model::project_files::{CopiedFiles, Dropped, Listing};
+use model::project_files::{CopiedFiles, Listing};
 
 use crate::Clients;
 use crate::logic::files::merge::Merge;
@@ -33,22 +33,18 @@ pub(super) async fn compare(
 
     let empty = Listing { files: BTreeMap::new(), ..listing.clone() };
     let mut conflicts = empty.clone();
-    // An older agent takes a small directory only as a whole, and a batch is larger than that.
     for batch in files.chunks(BATCH) {
         let mut part = Listing { files: batch.iter().cloned().collect(), ..empty.clone() };
         let conflicting: Vec<String> = request(master, agent, "compare", volume, &part).await?;
         conflicts.files.extend(conflicting.iter().filter_map(|file| part.files.remove_entry(file)));
     }
 
-    let mut dropped = Dropped::default();
-    if state.keeps_files == Some(true) {
-        let project = files.iter().map(|(path, _)| path.as_str()).collect();
-        let copied: CopiedFiles = request(master, agent, "list", volume, &empty).await?;
+    let project = files.iter().map(|(path, _)| path.as_str()).collect();
+    let copied: CopiedFiles = request(master, agent, "list", volume, &empty).await?;
+    let mut dropped = copied.compare(&project, &empty.directory);
+    if !dropped.removed.is_empty() {
+        let copied: CopiedFiles = request(master, agent, "inspect", volume, &empty).await?;
         dropped = copied.compare(&project, &empty.directory);
-        if !dropped.removed.is_empty() {
-            let copied: CopiedFiles = request(master, agent, "inspect", volume, &empty).await?;
-            dropped = copied.compare(&project, &empty.directory);
-        }
     }
 
     let mut merge = Ok(Merge::default());

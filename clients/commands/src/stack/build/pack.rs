@@ -171,23 +171,14 @@ fn write(
 /// Identifies the content, and is the same in each checkout. The image's digest isn't: it covers the files' times,
 /// which web servers need for caching. Blocks.
 pub(crate) fn fingerprint(directory: &LargeDirectory) -> anyhow::Result<String> {
-    let entries = list(directory)?;
-    let has_access = entries.values().any(|metadata| has_own_access(directory, metadata));
-    let compute = |has_access| -> anyhow::Result<String> {
-        let digest = write(directory, entries.clone(), Details { has_times: false, has_access }, io::sink())?;
-        Ok(digest.trim_start_matches("sha256:")[..24].to_owned())
-    };
-    // An unchanged directory keeps the image that an earlier release has made.
-    if has_access
-        && directory.is_of_earlier_release
-        && let Some(deployed) = &directory.deployed
-    {
-        let earlier = compute(false)?;
-        if deployed.contains(&format!(":{earlier}@")) {
-            return Ok(earlier);
-        }
-    }
-    compute(true)
+    hash_entries(directory, list(directory)?, true)
+}
+
+/// `with_access`: whether the owners and modes of files count.
+fn hash_entries(directory: &LargeDirectory, entries: Entries, with_access: bool) -> anyhow::Result<String> {
+    let digest =
+        write(directory, entries, Details { has_times: false, has_access: with_access }, io::sink())?;
+    Ok(digest.trim_start_matches("sha256:")[..24].to_owned())
 }
 
 /// Whether a directory differs from the `image` that a container got at `since`, in seconds of Unix time. The modification
@@ -210,10 +201,13 @@ pub(crate) fn has_changed(directory: &LargeDirectory, image: &str, since: f64) -
             return Ok(newer_count < entries.len());
         }
     }
-    // The image may be from an earlier release.
-    let directory =
-        LargeDirectory { deployed: Some(image.to_owned()), is_of_earlier_release: true, ..directory.clone() };
-    Ok(!image.contains(&format!(":{}@", fingerprint(&directory)?)))
+
+    let is_in_image = |with_access| -> anyhow::Result<bool> {
+        Ok(image.contains(&format!(":{}@", hash_entries(directory, entries.clone(), with_access)?)))
+    };
+    // A running container may have an image in which all users can read all files.
+    let has_access = entries.values().any(|metadata| has_own_access(directory, metadata));
+    Ok(!(is_in_image(true)? || (has_access && is_in_image(false)?)))
 }
 
 /// The relative path of each file with its SHA-256, and of each symlink with its target. Blocks.

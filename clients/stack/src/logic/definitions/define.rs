@@ -6,7 +6,7 @@ use client::masking::Passwords;
 use compose::stack::{Kind, Stack};
 use compose::{Project, translate};
 
-use super::{earlier_rules, translation};
+use super::translation;
 use crate::logic::images::{self, Images};
 use crate::logic::planner::agents::AgentState;
 use crate::logic::planner::facts::{Facts, Step};
@@ -52,15 +52,9 @@ pub fn define(facts: &Facts, source: &Source, options: &Options, agents: &[Agent
     };
 
     let mut translation = translation::options(facts, options, agents)?;
-    if !options.is_old_cluster {
-        earlier_rules::drop_refused(facts, &mut translation)?;
-    }
 
     // The images are chosen for a draft. Most stay as they are deployed, and then the draft is the result.
     translation.images = images::as_deployed(project, facts);
-    translation
-        .images
-        .retain(|name, _| translation.earlier.get(name) != Some(&translate::Earlier::FirstFormat));
     if facts.translation(&translation)?.is_err() {
         translation.images.clear();
     }

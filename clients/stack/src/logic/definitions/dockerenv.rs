@@ -10,17 +10,14 @@ use compose::stack::{Kind, Stack};
 use model::stacks::{DOCKERENV_KEY, StackRecord, StackSettings};
 use model::volumes::{VolumeList, VolumeRecord};
 
-use crate::logic::planner::agents::AgentState;
 use crate::logic::planner::snapshot::{Key, Snapshot};
 
-/// Whether the record shows no earlier deployment, all volumes are known, and no agent would begin to create the file only
-/// with its upgrade. Servers are upgraded before agents.
-pub fn may_introduce(record: &StackRecord, volumes: &VolumeList, agents: &[AgentState]) -> bool {
+/// Whether the record shows no earlier deployment, and all volumes are known.
+pub fn may_introduce(record: &StackRecord, volumes: &VolumeList) -> bool {
     record.last_result.is_none()
         && !record.settings.outlasts_stack()
         && volumes.unlisted.is_empty()
         && !volumes.awaits_scan
-        && agents.iter().all(|state| state.creates_dockerenv != Some(false))
 }
 
 /// The volumes whose data is taken to be Docker's: those that were imported for a project in place, and never mounted.
@@ -140,20 +137,18 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_record_unknown_volumes_or_an_old_agent_rule_the_file_out() {
-        for (record, volumes, creates, expected) in [
-            (json!({"lease": {}, "settings": {"pulled": ["db"]}}), json!({}), true, true),
-            (json!({"last_result": {}}), json!({}), true, false),
-            (json!({"settings": {"hosts": {"/srv": "a1"}}}), json!({}), true, false),
-            (json!({"settings": {"images": {"/shop/db": "db"}}}), json!({}), true, false),
-            (json!({}), json!({"unlisted": {"S1": "a1"}}), true, false),
-            (json!({}), json!({"awaits_scan": true}), true, false),
-            (json!({}), json!({}), false, false),
+    fn an_earlier_record_or_unknown_volumes_rule_the_file_out() {
+        for (record, volumes, expected) in [
+            (json!({"lease": {}, "settings": {"pulled": ["db"]}}), json!({}), true),
+            (json!({"last_result": {}}), json!({}), false),
+            (json!({"settings": {"hosts": {"/srv": "a1"}}}), json!({}), false),
+            (json!({"settings": {"images": {"/shop/db": "db"}}}), json!({}), false),
+            (json!({}), json!({"unlisted": {"S1": "a1"}}), false),
+            (json!({}), json!({"awaits_scan": true}), false),
         ] {
             let record: StackRecord = serde_json::from_value(record).unwrap();
             let volumes: VolumeList = serde_json::from_value(volumes).unwrap();
-            let agent = AgentState { creates_dockerenv: Some(creates), ..AgentState::default() };
-            assert_eq!(may_introduce(&record, &volumes, &[agent]), expected, "{record:?} {volumes:?}");
+            assert_eq!(may_introduce(&record, &volumes), expected, "{record:?} {volumes:?}");
         }
     }
 }

@@ -1,9 +1,8 @@
 //! Turns files into the definitions of apps, pods and jobs, and compares them with the deployed ones.
 
-pub mod added_behaviours;
 pub mod define;
+pub mod deployed;
 pub mod dockerenv;
-pub mod earlier_rules;
 pub mod mount_diff;
 pub mod mount_points;
 pub mod native;

@@ -41,7 +41,7 @@ pub fn raise_generation(definition: &mut Definition) {
     raise(definition, GENERATION_LABEL);
 }
 
-/// Like [`raise_generation`], but keeps the files. Without kept roots it uses the counter that earlier clients preserve.
+/// Like [`raise_generation`], but keeps the files. Without kept roots there are none, so it raises the generation.
 pub fn raise_restarts(definition: &mut Definition) {
     let label = if keeps_root(definition) { RESTARTS_LABEL } else { GENERATION_LABEL };
     raise(definition, label);

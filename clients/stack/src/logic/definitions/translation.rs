@@ -31,10 +31,8 @@ pub fn options(facts: &Facts, options: &Options, agents: &[AgentState]) -> Step<
     Ok(translate::Options {
         default_memory_limit: options.settings.default_memory_limit,
         is_for_removal: options.is_for_removal,
-        earlier: options.earlier.clone(),
-        lacking: options.lacking.clone(),
+        with_deployed_networks: options.with_deployed_networks.clone(),
         dynamic_ports: options.settings.dynamic_ports,
-        has_old_agents: agents.iter().any(|state| state.is_old),
         networks: networks
             .networks
             .iter()
@@ -107,7 +105,6 @@ fn mount_facts(
         written_host_paths: options.settings.hosts.keys().cloned().collect(),
         on_agents,
         not_on_reachable_agents,
-        lacks_subpaths: options.lacks_subpaths,
         is_literal: options.has_literal_mounts,
         is_remote_client: facts.is_remote_client,
         in_place: crate::logic::files::in_place::stored(&options.settings),

@@ -10,7 +10,7 @@ use compose::build::LargeDirectory;
 use compose::stack::{Object, Stack};
 use compose::translate::ids;
 use compose::{Location, Project};
-use model::project_files::{CopiedDirectory, Dropped, Listing, SINGLE_FILE, SOURCE_PREFIX};
+use model::project_files::{CopiedDirectory, Dropped, Listing, SINGLE_FILE};
 
 use super::merge::Merge;
 use super::secrets;
@@ -168,20 +168,6 @@ pub struct Comparison {
     pub overwrites: bool,
 }
 
-/// Whether the deployed service has files in a directory that the new one may lack.
-fn may_drop_files(deployed: &Definition, directory: &Directory) -> bool {
-    let Directory { target, listing, large, .. } = directory;
-    let source = format!("{SOURCE_PREFIX}{target}");
-    let was_large = deployed.volumes().iter().any(|volume| volume.container_path.as_str() == source);
-    let is_dropped = |path: &String| {
-        listing
-            .directory
-            .path_of(target, Path::new(path))
-            .is_some_and(|file| !listing.files.contains_key(file))
-    };
-    was_large || (large.is_none() && deployed.secret_files().keys().any(is_dropped))
-}
-
 /// Compares each directory with its volume on the agents that have it. Reports conflicts, and returns the changes.
 pub fn check(
     facts: &Facts,
@@ -190,7 +176,6 @@ pub fn check(
     directories: Vec<&Directory>,
     findings: &mut Findings,
 ) -> Step<Vec<FileChanges>> {
-    let Facts { snapshot, agents, .. } = facts;
     let overwrites = options.overwrite_files;
     let is_unchanged = |directory: &Directory| {
         directory.large.as_ref().is_some_and(|large| large.deployed.as_ref() == Some(&large.image))
@@ -198,19 +183,7 @@ pub fn check(
 
     let mut comparisons = Vec::new();
     for directory in directories.into_iter().filter(|directory| overwrites || !is_unchanged(directory)) {
-        let object = &stack.objects[directory.object];
-        let location = &object.location;
-        let volume = &directory.volume;
-        for state in agents.iter().filter(|state| state.has_volume(volume)) {
-            let may_drop =
-                snapshot.find(object).is_some_and(|deployed| may_drop_files(&deployed.definition, directory));
-            if state.keeps_files == Some(false) && may_drop && !overwrites {
-                findings.errors.push(location.problem(format!(
-                    "{} would delete the files that the project no longer has from the volume {volume}, even if they are \
-                     data; upgrade that agent, or give --overwrite_files",
-                    state.agent.hostname
-                )));
-            }
+        for state in facts.agents.iter().filter(|state| state.has_volume(&directory.volume)) {
             comparisons.push(Comparison {
                 directory: directory.clone(),
                 agent: state.agent.id.clone(),

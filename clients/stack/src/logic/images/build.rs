@@ -190,15 +190,6 @@ impl Work {
             }
         }
 
-        let outdated = agents.iter().find(|state| state.is_old || state.platform.as_deref() == Some(""));
-        if let Some(outdated) = outdated
-            && work.needs_servers()
-        {
-            findings.errors.push(Location::default().problem(format!(
-                "the agent {} can't pull images from the servers; finish the upgrade of the cluster first",
-                outdated.agent.hostname
-            )));
-        }
         Ok(work)
     }
 

@@ -21,7 +21,7 @@ use model::image_pull::{ImageChoice, ImageInfo, PIN_LABEL, PullRequest, Resoluti
 
 use self::build::is_pending;
 use self::kept_images::Running;
-use super::definitions::earlier_rules;
+use super::definitions::deployed;
 use super::planner::agents::AgentState;
 use super::planner::facts::{Facts, Question, Step};
 use super::planner::findings::Findings;
@@ -56,7 +56,6 @@ struct Service {
     wanted: String,
     /// Whether the command deploys it.
     is_selected: bool,
-    is_legacy: bool,
     is_scheduled: bool,
     is_pulled: bool,
     is_pinned: bool,
@@ -85,7 +84,6 @@ impl Service {
         object: &Object,
         live: Option<&Definition>,
         resolved: Option<&ImageInfo>,
-        is_legacy: bool,
         is_pulled: bool,
     ) -> Service {
         let image = object.definition.image();
@@ -102,7 +100,7 @@ impl Service {
         let label = object.definition.label(PIN_LABEL).unwrap_or_default();
         let is_pinned = is_tag(image) && !label.trim().eq_ignore_ascii_case("false");
         let is_known = |old: &ImageInfo| !old.platform.is_empty() && (!is_pinned || !old.digest.is_empty());
-        let force = is_pinned && (is_pulled || (object.definition.forces_pull() && !is_legacy));
+        let force = is_pinned && (is_pulled || object.definition.forces_pull());
         let current_image = if has_same_name && !is_local(image) { deployed.as_ref() } else { None };
         let wanted = match current_image {
             Some(old) if is_pinned && !force => old.pin(image),
@@ -116,7 +114,6 @@ impl Service {
             image: image.to_owned(),
             wanted,
             is_selected: true,
-            is_legacy,
             is_scheduled: object.definition.is_scheduled_service(),
             is_pulled,
             is_pinned,
@@ -136,7 +133,7 @@ impl Service {
 
     /// Whether the service's agents must be asked, because only their stores know which image it runs.
     fn needs_stored(&self) -> bool {
-        self.choice.image.is_none() && self.has_same_name && !self.agents.is_empty() && !self.is_legacy
+        self.choice.image.is_none() && self.has_same_name && !self.agents.is_empty()
     }
 
     /// Whether the service's image name must be looked up in its registry.
@@ -147,7 +144,7 @@ impl Service {
         match self.key.kind {
             // A deployed job keeps its image name, because adding a digest would run a finished job again.
             Kind::Job => self.force || (self.is_pinned && !self.has_same_name),
-            _ => !self.is_legacy && (self.force || self.choice.image.is_none()),
+            _ => self.force || self.choice.image.is_none(),
         }
     }
 
@@ -227,7 +224,7 @@ impl Images {
     pub fn choose(facts: &Facts, inputs: &Inputs<'_>) -> Step<Images> {
         let Inputs { project, draft, translation, options, agents } = *inputs;
         let snapshot = &facts.snapshot;
-        let deployed = earlier_rules::find_deployed(project, snapshot);
+        let deployed = deployed::find(project, snapshot);
         let workloads = draft.objects.iter().filter(|object| object.kind != Kind::Network);
         let workloads: BTreeMap<&str, &Object> =
             workloads.map(|object| (object.id.as_str(), object)).collect();
@@ -245,7 +242,6 @@ impl Images {
             let is_selected = selected.contains(name.as_str());
             let image = object.definition.image();
             let is_pulled = is_selected && (options.pull || options.settings.pulled.contains(image));
-            let is_legacy = translation.earlier.get(name) == Some(&translate::Earlier::FirstFormat);
             let is_pending = is_pending(draft, options, name);
             services.push(Service {
                 is_selected,
@@ -253,7 +249,7 @@ impl Images {
                 is_skipped: is_pending,
                 is_buildable: project.services[name].get("build").is_some()
                     && !translation.build.made.values().any(|made| made == image),
-                ..Service::new(name, object, live, snapshot.images.get(&object.id), is_legacy, is_pulled)
+                ..Service::new(name, object, live, snapshot.images.get(&object.id), is_pulled)
             });
         }
         if agents.is_empty() {
@@ -261,7 +257,7 @@ impl Images {
         }
 
         for service in &mut services {
-            let is_open = service.needs_registry() || (service.choice.image.is_none() && !service.is_legacy);
+            let is_open = service.needs_registry() || service.choice.image.is_none();
             if is_open && service.key.kind == Kind::App && snapshot.objects.contains_key(&service.key) {
                 service.agents = kept_images::agents(facts.live_apps()?, &service.key.id);
             }
@@ -298,8 +294,6 @@ impl Images {
 
     /// Reports the images that are unknown or may be outdated, and tags that have two images.
     pub fn check(&self, options: &Options, agents: &[AgentState], findings: &mut Findings) {
-        let is_old = options.is_old_cluster || agents.iter().any(|agent| agent.is_old);
-
         // The first service with each digest of an image name.
         let mut builds = BTreeMap::<&str, BTreeMap<&str, &Service>>::new();
         for service in &self.services {
@@ -317,12 +311,7 @@ impl Images {
             } else if let Some(warning) = &choice.warning {
                 findings.notes.push(location.problem(warning));
             } else if is_unanswered && is_needed && service.needs_registry() {
-                if is_old {
-                    findings.notes.push(location.problem(format!(
-                        "no connected agent is new enough to look up the image {image}, so its VOLUMEs are emptied \
-                         whenever an instance is replaced; upgrade the agents, or mount named volumes"
-                    )));
-                } else if !options.is_diff {
+                if !options.is_diff {
                     findings.errors.push(location.problem(format!(
                         "no agent is connected that could look up the image {image}; see `tepui status`"
                     )));
@@ -358,7 +347,7 @@ impl Images {
 
     /// What the image of each app declares, by service.
     pub fn declared(&self) -> BTreeMap<String, ImageInfo> {
-        let apps = self.services.iter().filter(|service| service.key.kind == Kind::App && !service.is_legacy);
+        let apps = self.services.iter().filter(|service| service.key.kind == Kind::App);
         apps.filter_map(|app| Some((app.name.clone(), app.info()?))).collect()
     }
 
@@ -375,10 +364,6 @@ impl Images {
                 {
                     job.container.edit().image = image.pin(&service.image).into();
                     job.container.edit().force_pull_image = false.into();
-                }
-            } else if service.is_legacy {
-                if service.is_pulled {
-                    pull(object);
                 }
             } else if (service.info().is_some() || service.choice.warning.is_some() || service.is_skipped)
                 && let Some(app) = object.definition.app_mut()
@@ -546,7 +531,7 @@ mod tests {
         let object = Object { kind, id: "x".to_owned(), definition, phase: 0, one_shot: false, location };
         let live = read(live);
         let resolved = live.app().and_then(|app| app.resolved_image(live.image()));
-        Service::new("x", &object, Some(&live), resolved.as_ref(), false, false)
+        Service::new("x", &object, Some(&live), resolved.as_ref(), false)
     }
 
     fn live_app() -> Value {

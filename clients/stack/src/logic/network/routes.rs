@@ -13,7 +13,7 @@ use routing::labels::{self, Exposures, RouteAddress, SERVICE_PORTS, TaskPort, Ta
 use routing::warning::RouteWarning;
 use serde_json::Value;
 
-use crate::logic::definitions::earlier_rules::find_deployed;
+use crate::logic::definitions::deployed;
 use crate::logic::planner::findings::Findings;
 use crate::logic::planner::plan::Plan;
 use crate::logic::planner::snapshot::{Key, Snapshot};
@@ -117,7 +117,7 @@ pub fn with_applied_traefik(
 /// Whether some service is deployed with the labels of `adapted`, and none with the different ones of `plain`.
 fn is_deployed_as(adapted: &Project, plain: &Project, snapshot: &Snapshot) -> bool {
     let mut is_adapted = false;
-    for (name, deployed) in find_deployed(plain, snapshot) {
+    for (name, deployed) in deployed::find(plain, snapshot) {
         let [before, after] = [plain, adapted].map(|project| &project.services[&name]);
         let label = |service: &Node, key: &str| Some(service.find(&["labels", key])?.as_str()?.to_owned());
         let mut changed: Vec<&str> =

@@ -14,7 +14,7 @@ use super::removal::{Removal, Selection};
 use super::snapshot::Key;
 use super::source::Source;
 use crate::logic::definitions::define::{Defined, define};
-use crate::logic::definitions::earlier_rules;
+use crate::logic::definitions::deployed;
 use crate::logic::images::image_removal::{ImageRemoval, ImageScope};
 use crate::logic::placement::{PlacedVolume, hosts};
 use crate::logic::volumes::volume_owners;
@@ -87,10 +87,8 @@ pub fn plan(facts: &Facts, source: &Source, request: Request<'_>) -> Step<Deleti
 
     let mut defined: BTreeSet<Key> = stack.objects.iter().map(Key::of).collect();
     // A service may have been deployed as a job and be an app now, or the reverse.
-    for deployed in source
-        .project()
-        .into_iter()
-        .flat_map(|project| earlier_rules::deployed(project, snapshot).into_values())
+    for deployed in
+        source.project().into_iter().flat_map(|project| deployed::copies(project, snapshot).into_values())
     {
         defined.insert(Key::new(if deployed.job().is_some() { Kind::Job } else { Kind::App }, deployed.id()));
     }

@@ -1,6 +1,7 @@
 //! The choices with which a stack is planned.
 
-use compose::translate::{EarlierServices, LackingBehaviours};
+use std::collections::BTreeSet;
+
 use model::stacks::StackSettings;
 
 use super::losses::Accepted;
@@ -39,14 +40,8 @@ pub struct Options {
     /// The settings from the flags; while a plan is made, completed from the stack's record.
     pub settings: StackSettings,
     pub given: GivenSettings,
-    /// See [`compose::translate::Options::earlier`].
-    pub earlier: EarlierServices,
-    /// See [`compose::translate::Options::lacking`].
-    pub lacking: LackingBehaviours,
-    /// The cluster is too old for the current format of the translation.
-    pub is_old_cluster: bool,
-    /// See [`compose::translate::MountFacts::lacks_subpaths`].
-    pub lacks_subpaths: bool,
+    /// See [`compose::translate::Options::with_deployed_networks`].
+    pub with_deployed_networks: BTreeSet<String>,
     /// See [`compose::translate::MountFacts::is_literal`].
     pub has_literal_mounts: bool,
     /// See [`crate::logic::definitions::dockerenv::may_introduce`].

@@ -14,7 +14,7 @@ use anyhow::bail;
 use client::text::visible;
 use compose::Location;
 use compose::stack::{Kind, Stack};
-use compose::translate::{self, Earlier};
+use compose::translate::{self, ids};
 use model::overview::FieldChange;
 use model::secrets::SecretPath;
 use model::stacks::{StackRecord, StackSettings, find_other};
@@ -32,7 +32,7 @@ use super::snapshot::{Key, Snapshot};
 use super::source::Source;
 use crate::logic::definitions::define::{Defined, define};
 use crate::logic::definitions::{
-    dockerenv, earlier_rules, mount_diff, mount_points, privileges, restarts, unrecognized,
+    deployed, dockerenv, mount_diff, mount_points, privileges, restarts, unrecognized,
 };
 use crate::logic::files::project_files::{self, Directory};
 use crate::logic::files::{in_place, outdated_secrets, secrets};
@@ -57,16 +57,14 @@ pub fn plan(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Fi
     let remark = if exists { check_origin(facts, options.adopt)? } else { None };
 
     let mut options = Options {
-        is_old_cluster: record.is_none(),
-        lacks_subpaths: !records.list.mounts_subpaths
-            || agents.iter().any(|state| state.mounts_subpaths == Some(false)),
         may_introduce_dockerenv: record.as_ref().is_some_and(|record| {
             let record = StackRecord { settings: settings.clone(), ..record.clone() };
-            dockerenv::may_introduce(&record, &records.list, agents)
+            dockerenv::may_introduce(&record, &records.list)
         }),
         ..options.with_stored(settings)
     };
-    if source.project().is_some() {
+    if let Some(project) = source.project() {
+        routes::record_stand_in(project, &mut options.settings);
         renames::check_name(facts, &options)?;
         in_place::apply_flag(facts, &mut options)?;
     }
@@ -168,12 +166,12 @@ fn check_origin(facts: &Facts, adopts: bool) -> anyhow::Result<Option<String>> {
 
 /// The plan in which nested mounts share a volume, unless their services can be placed only without that.
 fn choose_mounts(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Findings)> {
-    let (plan, findings) = choose_rules(facts, source, options.clone())?;
+    let (plan, findings) = choose_networks(facts, source, options.clone())?;
     if !plan.lacks_agent || source.project().is_none() {
         return Ok((plan, findings));
     }
 
-    match choose_rules(facts, source, Options { has_literal_mounts: true, ..options.clone() }) {
+    match choose_networks(facts, source, Options { has_literal_mounts: true, ..options.clone() }) {
         Ok((literal, mut remaining)) if remaining.errors.is_empty() => {
             remaining.notes.extend(findings.errors.iter().map(translate::explain_literal_mounts));
             Ok((literal, remaining))
@@ -183,32 +181,33 @@ fn choose_mounts(facts: &Facts, source: &Source, options: &Options) -> Step<(Pla
     }
 }
 
-/// The plan in which only the services that are replaced anyway get the current rules.
-fn choose_rules(facts: &Facts, source: &Source, mut options: Options) -> Step<(Plan, Findings)> {
-    let Facts { snapshot, agents, .. } = facts;
+/// The plan in which a deployed service joins further shared networks only if it gets new containers anyway. What can be
+/// joined depends on other stacks, whose changes must not restart it.
+fn choose_networks(facts: &Facts, source: &Source, mut options: Options) -> Step<(Plan, Findings)> {
+    let snapshot = &facts.snapshot;
     let Some(project) = source.project() else { return draft(facts, source, &options) };
 
-    let has_old_agent = agents.iter().any(|state| state.keeps_files == Some(false));
-    let newest = options
-        .is_old_cluster
-        .then_some(Earlier::FirstFormat)
-        .or(has_old_agent.then_some(Earlier::SecondFormat));
-    let mut unchanged = if options.is_old_cluster {
-        earlier_rules::Unchanged::default()
-    } else {
-        earlier_rules::candidates(project, snapshot, &mut options)
-    };
+    let names = deployed::find(project, snapshot).into_keys();
+    let may_share = |name: &String| translate::may_share_networks(project, &project.services[name]);
+    options.with_deployed_networks =
+        names.filter(|name| may_share(name) && !options.selection.recreates(name)).collect();
 
-    // Plans again until none of the services that keep their earlier rules is replaced.
+    // Plans again until none of them is replaced. One that restarts with its files doesn't count.
     loop {
-        options.earlier.clone_from(&unchanged.earlier);
-        options.lacking.clone_from(&unchanged.lacking);
-        if let Some(newest) = newest {
-            earlier_rules::limit(&mut options.earlier, newest, project, snapshot);
-        }
-        let draft = draft(facts, source, &options)?;
-        if !unchanged.drop_replaced(&draft.0, snapshot) {
-            return Ok(draft);
+        let (plan, findings) = draft(facts, source, &options)?;
+        let replaced = plan.steps().filter(|(object, action)| {
+            let old = snapshot.find(object);
+            action.replaces()
+                && old.is_none_or(|old| !restarts::keeps_files(action, &old.definition, &object.definition))
+        });
+        let replaced: BTreeSet<&String> = replaced.map(|(object, _)| &object.id).collect();
+
+        let count = options.with_deployed_networks.len();
+        options
+            .with_deployed_networks
+            .retain(|name| ids(&plan.stack.name, name).iter().all(|id| !replaced.contains(id)));
+        if options.with_deployed_networks.len() == count {
+            return Ok((plan, findings));
         }
     }
 }
@@ -223,7 +222,7 @@ fn note_unlimited(plan: &Plan, options: &Options, findings: &mut Findings) {
     }
 }
 
-/// Makes the plan for one choice of [`Options::earlier`]: defines the stack, assigns addresses, ports and agents, has
+/// Makes the plan for one choice of [`Options::with_deployed_networks`]: defines the stack, assigns addresses, ports and agents, has
 /// the schedulers compare it, and adds the removals and the changes of files.
 fn draft(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Findings)> {
     let Facts { snapshot, agents, records, .. } = facts;

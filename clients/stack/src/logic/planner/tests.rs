@@ -17,7 +17,7 @@ use super::probes::{Addresses, Ingress, Probe};
 use super::snapshot::{Deployed, Key};
 use super::source::Source;
 use crate::fixtures;
-use crate::logic::definitions::earlier_rules;
+use crate::logic::definitions::deployed;
 
 const SHOP: &str =
     "services:\n  db: {image: 'db:1', volumes: ['data:/data']}\n  web: {image: 'web:1'}\nvolumes: {data: {}}";
@@ -103,7 +103,7 @@ impl Cluster {
         match question {
             Question::Translation(options) => {
                 let project = source.project().unwrap();
-                let deployed = earlier_rules::deployed(project, snapshot);
+                let deployed = deployed::copies(project, snapshot);
                 let stack = translate(project, &translate::Options { deployed, ..*options.clone() });
                 answers.translations.insert(*options, stack);
                 "translation"
