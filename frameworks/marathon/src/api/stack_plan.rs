@@ -159,6 +159,11 @@ impl Api {
             if unrecognized > 0 {
                 item["unrecognizedInstances"] = unrecognized.into();
             }
+            if let Some(((_, old), (_, new))) = view.run_spec(&id).zip(dry_run.after.run_spec(&id))
+                && old.spec.keeps_roots()
+            {
+                item["restartKeepsRoots"] = new.spec.may_reuse_roots(&old.spec).into();
+            }
             if let Some(blocker) = blockers.get(&id) {
                 item["blocker"] = json!(blocker);
             }

@@ -170,6 +170,8 @@ crate::responses! {
         blocker: Option<String>,
         /// Only for a stack: the instances that are newer than a restored backup, and may run another definition.
         unrecognized_instances: u32,
+        /// Only for a stack's apps with kept roots: whether the change keeps those if it is made a restart.
+        restart_keeps_roots: Option<bool>,
     }
 
     /// The dry run of many apps and pods, in the order of the request.

@@ -37,6 +37,10 @@ enum Episode {
     Crash,
     Restart,
     RestartWithEditedFiles,
+    /// A restart with a newer translation of the service.
+    Retranslate,
+    /// A restart with other rights, which must not get the files.
+    RestartAsOtherUser,
     Reboot,
     /// A reboot that lasts until the agent is unreachable.
     Outage,
@@ -51,8 +55,15 @@ enum Episode {
     LoseHost,
 }
 
-const COMMON: [Episode; 5] =
-    [Episode::Crash, Episode::Restart, Episode::RestartWithEditedFiles, Episode::Reboot, Episode::Update];
+const COMMON: [Episode; 7] = [
+    Episode::Crash,
+    Episode::Restart,
+    Episode::RestartWithEditedFiles,
+    Episode::Retranslate,
+    Episode::RestartAsOtherUser,
+    Episode::Reboot,
+    Episode::Update,
+];
 const TIED: [Episode; 3] = [Episode::Outage, Episode::Grow, Episode::Outgrow];
 const UNTIED: [Episode; 5] =
     [Episode::StopAndStart, Episode::ScaleUpAndDown, Episode::DownAndUp, Episode::Drain, Episode::LoseHost];
@@ -90,6 +101,12 @@ fn definition(cpus: i64, operator: &str, role: Option<&str>) -> Spec {
 fn with_label(mut spec: Spec, key: &str, value: &str) -> Spec {
     spec.labels.insert(key.to_owned(), value.to_owned());
     spec
+}
+
+fn restarted(spec: Spec) -> Spec {
+    let count =
+        spec.labels.get(RESTARTS_LABEL).and_then(|count| count.parse::<u64>().ok()).unwrap_or_default();
+    with_label(spec, RESTARTS_LABEL, &(count + 1).to_string())
 }
 
 fn ensure(holds: bool, violation: &str) -> Check {
@@ -257,11 +274,15 @@ impl Episodes {
                 self.send(change)?;
             }
             Episode::RestartWithEditedFiles => {
-                return self.deploy(
-                    app,
-                    with_label(with_label(spec, "files", "edited"), RESTARTS_LABEL, "1"),
-                    count,
-                );
+                return self.deploy(app, restarted(with_label(spec, "files", "edited")), count);
+            }
+            Episode::Retranslate => {
+                let translated =
+                    Spec { mem: Milli::from_millis(90_000), ..with_label(spec, "translation", "newer") };
+                return self.deploy(app, restarted(translated), count);
+            }
+            Episode::RestartAsOtherUser => {
+                return self.deploy(app, restarted(Spec { user: Some("other".to_owned()), ..spec }), count);
             }
             Episode::Reboot => self.reboot(host, Duration::ZERO),
             Episode::Outage => self.reboot(host, LONG_WAIT),
@@ -315,7 +336,11 @@ impl Episodes {
             _ => BTreeSet::new(),
         };
         let surviving_roots = match episode {
-            Episode::Update | Episode::Grow | Episode::Outgrow | Episode::DownAndUp => BTreeSet::new(),
+            Episode::Update
+            | Episode::RestartAsOtherUser
+            | Episode::Grow
+            | Episode::Outgrow
+            | Episode::DownAndUp => BTreeSet::new(),
             Episode::Drain | Episode::LoseHost => self.roots(&elsewhere),
             _ => self.roots(&before),
         };

@@ -7,7 +7,7 @@ use model::replicas::{KEPT_ROOT_LABEL, RESTARTS_LABEL, ReplicaRecord};
 
 use super::KnownReplica;
 use crate::logic::Effect;
-use crate::logic::spec::Spec;
+use crate::logic::spec::{Parameter, Spec};
 use crate::logic::state::{ConfigId, Goal, InstanceState, State};
 
 /// A root that a replica has lost although its definition is unchanged.
@@ -22,8 +22,24 @@ pub(in crate::logic) struct LostFiles {
     root: String,
 }
 
+/// The options of `docker run` that decide whose files a container writes, and whether it can leave privileged ones.
+const RIGHTS: [&str; 7] = ["user", "userns", "privileged", "cap-add", "device", "pid", "ipc"];
+
+/// What the files of a root depend on: the image below them, and the rights with which they were written. A definition
+/// that a policy confines must not get the files of one that it would refuse. The rest may change at a restart, which
+/// brings edited project files or a newer translation of a service.
+#[derive(PartialEq)]
+struct ContainerIdentity<'a> {
+    image: Option<&'a str>,
+    digest: &'a str,
+    user: Option<&'a str>,
+    role: Option<&'a str>,
+    is_privileged: bool,
+    rights: Vec<&'a Parameter>,
+}
+
 impl Spec {
-    pub(in crate::logic) fn keeps_roots(&self) -> bool {
+    pub(crate) fn keeps_roots(&self) -> bool {
         self.labels.get(KEPT_ROOT_LABEL).is_some_and(|value| value == "true")
     }
 
@@ -36,23 +52,25 @@ impl Spec {
         self.labels.get(RESTARTS_LABEL).and_then(|count| count.parse().ok()).unwrap_or_default()
     }
 
-    /// The definition without the parts that may change at a restart: project files, placement and dependencies.
-    fn container_identity(&self) -> Spec {
-        let mut spec = self.clone();
-        spec.labels.clear();
-        spec.secrets.clear();
-        spec.constraints.clear();
-        spec.dependencies.clear();
-        // Large directories are image volumes, which have pins.
-        spec.pins.images.retain(|name, _| self.docker().is_some_and(|docker| docker.image == *name));
-        if let Some(container) = &mut spec.container {
-            container.volumes.clear();
-            if let Some(docker) = &mut container.docker {
-                // A small read-only directory is a tmpfs.
-                docker.parameters.retain(|parameter| parameter.key != "tmpfs");
-            }
+    /// Whether a restart with this definition may keep the roots of an earlier one.
+    pub(crate) fn may_reuse_roots(&self, earlier: &Spec) -> bool {
+        earlier.keeps_roots()
+            && self.keeps_roots()
+            && self.container_identity() == earlier.container_identity()
+    }
+
+    fn container_identity(&self) -> ContainerIdentity<'_> {
+        let docker = self.docker();
+        let pin = docker.and_then(|docker| self.pins.images.get(&docker.image));
+        let parameters = docker.into_iter().flat_map(|docker| &docker.parameters);
+        ContainerIdentity {
+            image: docker.map(|docker| docker.image.as_str()),
+            digest: pin.map_or("", |image| image.digest.as_str()),
+            user: self.user.as_deref(),
+            role: self.role.as_deref(),
+            is_privileged: docker.is_some_and(|docker| docker.privileged),
+            rights: parameters.filter(|parameter| RIGHTS.contains(&parameter.key.as_str())).collect(),
         }
-        spec
     }
 }
 
@@ -66,7 +84,7 @@ impl Goal {
         }
 
         let is_same = if new.restarts() > old.restarts() {
-            old.container_identity() == new.container_identity()
+            new.may_reuse_roots(old)
         } else {
             old.without_marks() == new.without_marks()
         };

@@ -254,7 +254,9 @@ fn only_a_raised_restart_counter_keeps_roots_through_a_change() {
         (with_label(restarted(), "files", "edited"), true),
         (with_label(service(1), "files", "edited"), false),
         (with_field(restarted(), "dependencies", json!(["/shop/cache"])), true),
-        (with_field(restarted(), "cmd", json!("other")), false),
+        (with_field(restarted(), "cpus", json!(0.01)), true),
+        (with_field(service(1), "cpus", json!(0.01)), false),
+        (with_field(restarted(), "user", json!("other")), false),
         (with_label(service(1), GENERATION_LABEL, "1"), false),
         (with_label(restarted(), GENERATION_LABEL, "1"), false),
     ] {
@@ -268,16 +270,23 @@ fn only_a_raised_restart_counter_keeps_roots_through_a_change() {
 }
 
 #[test]
-fn restart_keeps_roots_if_no_option_but_a_tmpfs_changes() {
-    let app = |parameters: Value| {
-        with_field(service(1), "container", json!({"docker": {"image": "db", "parameters": parameters}}))
-    };
-    for (key, keeps_root) in [("tmpfs", true), ("workdir", false)] {
-        let (mut fixture, launches) = Fixture::running(&app(json!([])));
-        fixture.put(&with_label(app(json!([{"key": key, "value": "/site"}])), RESTARTS_LABEL, "1"));
+fn restart_keeps_roots_unless_the_image_or_the_rights_change() {
+    let app = |docker: Value| with_field(service(1), "container", json!({"docker": docker}));
+    let with_option =
+        |key: &str, value: &str| json!({"image": "db", "parameters": [{"key": key, "value": value}]});
+    let plain = json!({"image": "db"});
+    for (old, new, keeps_root) in [
+        (plain.clone(), with_option("tmpfs", "/site"), true),
+        (plain.clone(), with_option("security-opt", "apparmor=unconfined"), true),
+        (plain.clone(), json!({"image": "db:2"}), false),
+        (with_option("cap-add", "SYS_ADMIN"), plain.clone(), false),
+        (json!({"image": "db", "privileged": true}), plain, false),
+    ] {
+        let (mut fixture, launches) = Fixture::running(&app(old.clone()));
+        fixture.put(&with_label(app(new.clone()), RESTARTS_LABEL, "1"));
         fixture.report(&launches[0], TaskState::Killed);
 
-        assert_eq!(fixture.offer(0, "")[0].replica == launches[0].replica, keeps_root, "{key}");
+        assert_eq!(fixture.offer(0, "")[0].replica == launches[0].replica, keeps_root, "{old} to {new}");
     }
 }
 
