@@ -46,6 +46,7 @@ mod secret_files;
 mod separation;
 mod service;
 mod shared_networks;
+mod source;
 mod subnets;
 #[cfg(test)]
 mod tests;
