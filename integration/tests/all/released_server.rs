@@ -148,11 +148,23 @@ fn assert_complete(site: &Site, server: &mut FreshHost, archive: &Path) {
         wait_for_same_output(site, command, &format!("tepui {command} list --json"));
     }
     // The memory limit of the service comes from the stack's record.
-    site.wait_for("tepui diff -f notes", |output| output.code == 0);
+    let diff = site.wait_for("tepui diff -f notes", |output| {
+        if has_replicas(archive) { output.code == 0 } else { output.stdout.starts_with("~ app /notes/db") }
+    });
+    assert!(!diff.stdout.contains("mem"), "{}", diff.stdout);
     site.user.run("tepui job show nightly");
-    if is_oldest(archive) {
-        return;
+    if !is_oldest(archive) {
+        assert_records_continue(site, server, archive);
     }
+
+    if !has_replicas(archive) {
+        site.user.run("tepui apply -f notes");
+        wait_for_starts(server, STARTS, 3);
+        site.user.run("tepui diff -f notes");
+    }
+}
+
+fn assert_records_continue(site: &Site, server: &FreshHost, archive: &Path) {
     for (name, command) in RECORDS {
         wait_for_same_output(site, name, command);
     }
@@ -200,9 +212,14 @@ fn assert_replicas_continue(site: &Site, server: &FreshHost) {
 
 fn assert_stack_rolls_back(site: &Site) {
     wait_for_same_output(site, RELEASES.0, RELEASES.1);
-    site.user.run("EDITION=second tepui diff -f news");
+    // The archive may have an older translation, so other fields can differ.
+    let is_edition = |edition: &str| {
+        let diff = site.user.try_run(&format!("EDITION={edition} tepui diff -f news"));
+        diff.code == 0 || (diff.stdout.starts_with("~ app") && !diff.stdout.contains("EDITION"))
+    };
+    assert!(is_edition("second") && !is_edition("first"));
     site.user.run("tepui rollback -p news");
-    site.user.run("EDITION=first tepui diff -f news");
+    assert!(is_edition("first"));
 }
 
 /// The number of lines among the release's backup of a volume and this version's.
@@ -317,6 +334,44 @@ fn a_server_opens_the_work_directory_of_each_release() {
         site.wait_for("tepui ps --context=default", |output| output.stderr.contains("revoked"));
         site.user.run("tepui ps --context=member");
     }
+}
+
+/// That release ignored the option, so its replicas are the same with and without it in the file.
+#[test]
+#[ignore = "needs root, x86-64"]
+fn replicas_of_4c2d514bd_keep_their_files_when_apparmor_unconfined_takes_effect() {
+    needs!("restic");
+    let site = Site::new();
+    let mut server = unpack(&site, &directory().join("4c2d514bd.tar.gz"));
+    server.start(SERVER);
+    site.wait_until_healthy(Size { servers: 1, agents: 1 });
+    let starts = format!("{DIARY}/data/starts");
+    wait_for_starts(&server, &starts, 4);
+
+    let run = |line: &str| run_in_diary(&site, &server, line);
+    let read_mark = |(service, index): (&str, usize)| {
+        run(&format!(
+            "tepui compose cp --index={index} {service}:/mark ../mark 2>/dev/null && cat ../mark || echo lost"
+        ))
+    };
+    let assert_restart = |command: &str, reason: &str| {
+        let plan = run(&format!("{command} 2>&1"));
+        assert!(plan.contains(reason), "{plan}");
+        assert_eq!(REPLICAS.map(read_mark), ["web-1", "web-2", "idle-1"], "{plan}");
+    };
+
+    // No service has a hash yet, and `idle` is stopped.
+    run("sed -i -E 's/^  (web|idle): [{]/&security_opt: [apparmor=unconfined], /' compose.yaml");
+    assert_restart("tepui compose up -d --wait", "may be only a new version of tepui");
+    assert!(run("tepui app show /diary/web --json").contains("apparmor=unconfined"));
+    assert_eq!(run("tepui apply"), "diary: up to date");
+
+    // The hashes outlast a restart, and tell a change of the translation from an edit.
+    run("tepui compose restart");
+    assert_restart("tepui apply --default_memory_limit=64", "no edit, but a new version of tepui");
+    assert_restart("tepui rollback -p diary", "no edit, but a new version of tepui");
+    run("sed -i 's/^  idle: [{]/&environment: [EDITED=1], /' compose.yaml && tepui apply");
+    assert_eq!(REPLICAS.map(read_mark), ["web-1", "web-2", "lost"]);
 }
 
 /// Moves the work directory to `/var/lib/tepui/lost`, and restores the cluster's state in its place.
