@@ -138,12 +138,14 @@ pub struct StackSettings {
     /// `--build_registry`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub build_registry: Option<String>,
-    /// For each service under the rules of an earlier release, a hash of the keys that those ignore. Under `/` and the name
-    /// of a newer behaviour, the ids of the apps and jobs that may lack it, separated by commas. Also [`DOCKERENV_KEY`].
+    /// [`DOCKERENV_KEY`], and the service for which the ingress stands in. Other entries are kept, but not read.
     pub legacy: BTreeMap<String, String>,
     /// What the running services were deployed with; `None` if that is unknown. It outlasts them, until `down -v`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub inputs: Option<Box<StackInputs>>,
+    /// What the Compose services that keep their files were made from.
+    #[serde(skip_serializing_if = "SourceHashes::is_empty")]
+    pub sources: SourceHashes,
     /// The paths of the stack's own named volumes.
     pub volumes: BTreeSet<String>,
     /// The image names that the next `apply` resolves again.
@@ -185,6 +187,34 @@ impl StackSettings {
     pub fn outlasts_stack(&self) -> bool {
         !self.volumes.is_empty() || !self.hosts.is_empty() || !self.images.is_empty()
     }
+}
+
+/// Tells the edits of a stack's services from changes of their translation. The hashes have the master's key, since viewers
+/// can read them, and could otherwise guess passwords.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SourceHashes {
+    /// The hash of a constant. With another key, the others mean nothing.
+    pub key: String,
+    /// By the id of each app: its source, and the one before, to which a failed deploy or a rollback returns.
+    pub apps: BTreeMap<String, Vec<SourceHash>>,
+}
+
+impl SourceHashes {
+    /// Whether it has no app.
+    pub fn is_empty(&self) -> bool {
+        self.apps.is_empty()
+    }
+}
+
+/// A service as its files have described it.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SourceHash {
+    /// The hash of that description; empty if it is unknown.
+    pub source: String,
+    /// The hashes of the definitions that were made from it, newest first. Each further translation adds one.
+    pub definitions: Vec<String>,
 }
 
 /// How far the services of a stack are separated by their [Compose networks](crate::stack_networks).

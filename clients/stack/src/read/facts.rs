@@ -137,6 +137,13 @@ async fn answer(
             let digests = secrets::keyed(master, name, &hashes).await?;
             answers.digests.insert(hashes, digests);
         }
+        Question::SourceDigests(hashes) => {
+            let digests = match secrets::keyed(master, name, &hashes).await {
+                Err(error) if error.downcast_ref().is_some_and(is_without_key) => None,
+                digests => Some(digests?),
+            };
+            answers.source_digests.insert(hashes, digests);
+        }
         Question::DryRun(run) => {
             let replies = dry_run::answer(clients, &run).await?;
             answers.dry_runs.insert(*run, replies);
@@ -167,6 +174,12 @@ fn is_this_machine(hostname: &str) -> bool {
             name == "localhost" || name == short_name(&rustix::system::uname().nodename().to_string_lossy())
         }
     }
+}
+
+/// Whether the master has no key for digests, or the user may not use it.
+fn is_without_key(error: &client::Error) -> bool {
+    error.is_unavailable()
+        || matches!(error, client::Error::Refused { status: http::StatusCode::CONFLICT, .. })
 }
 
 #[cfg(test)]

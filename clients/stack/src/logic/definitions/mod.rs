@@ -8,6 +8,8 @@ pub mod mount_points;
 pub mod native;
 pub mod privileges;
 pub mod restarts;
+pub mod retranslation;
 pub mod single_run;
+pub mod source_hashes;
 pub mod translation;
 pub mod unrecognized;

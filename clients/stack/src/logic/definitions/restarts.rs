@@ -27,7 +27,7 @@ pub fn is_scaling(FieldChange { field, .. }: &FieldChange) -> bool {
             .any(|label| field.contains(label))
 }
 
-fn keeps_root(definition: &Definition) -> bool {
+pub fn keeps_root(definition: &Definition) -> bool {
     definition.label(KEPT_ROOT_LABEL) == Some("true")
 }
 
@@ -106,12 +106,22 @@ pub fn restart_if_unchanged(plan: &mut Plan, index: usize, deployed: &Definition
             || edited.contains(field)
     };
     if changes.iter().all(keeps_container) {
-        definition.labels_mut().remove(GENERATION_LABEL);
-        if let Some(generation) = deployed.label(GENERATION_LABEL) {
-            definition.set_label(GENERATION_LABEL, generation);
-        }
-        raise_restarts(definition);
+        raise_only_restarts(definition, deployed);
     }
+}
+
+/// Makes an update of a service with kept roots a restart, whatever it changes.
+pub fn turn_into_restart(plan: &mut Plan, index: usize, deployed: &Definition, reason: &str) {
+    raise_only_restarts(&mut plan.stack.objects[index].definition, deployed);
+    add_reason(&mut plan.actions[index], reason);
+}
+
+fn raise_only_restarts(definition: &mut Definition, deployed: &Definition) {
+    definition.labels_mut().remove(GENERATION_LABEL);
+    if let Some(generation) = deployed.label(GENERATION_LABEL) {
+        definition.set_label(GENERATION_LABEL, generation);
+    }
+    raise_restarts(definition);
 }
 
 /// Whether a planned update leaves a service the files of its containers.

@@ -9,6 +9,7 @@ use model::image_pull::{PullRequest, Resolution, digest_for, is_tag, unpinned};
 use model::stacks::StackSettings;
 
 use crate::MAX_PARALLEL;
+use crate::logic::definitions::source_hashes;
 use crate::logic::planner::plan::Plan;
 use crate::logic::planner::snapshot::Snapshot;
 
@@ -91,6 +92,7 @@ pub fn after_apply(plan: &Plan) -> StackSettings {
     let mut settings = plan.settings.clone();
     settings.separation = plan.separation.result;
     settings.inputs.clone_from(&plan.inputs);
+    settings.sources = source_hashes::settle(settings.sources, |id| !plan.skipped.contains(id));
     settings.images.retain(|id, _| !objects.iter().any(|object| object.id == *id && is_applied(object)));
     // A name stays marked as pulled until all objects that use it have been applied.
     settings.pulled.retain(|name| {

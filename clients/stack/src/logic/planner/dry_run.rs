@@ -1,7 +1,7 @@
 //! The dry run in which Marathon and Chronos validate the definitions of a stack and compare them with their own: what is
 //! sent, and which lines their errors belong to.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::ErrorCode;
 use api::definition::Definition;
@@ -63,6 +63,14 @@ impl DryRun {
 pub struct Replies {
     pub workloads: Result<StackDiff, Vec<Rejected>>,
     pub jobs: Vec<Result<Diff, Vec<Rejected>>>,
+}
+
+/// How the definitions of a stack differ from the deployed ones.
+pub struct Differences {
+    /// See [`Replies::changes`].
+    pub changes: Vec<Vec<FieldChange>>,
+    /// See [`Diff::restart_keeps_roots`]; by the ids of apps.
+    pub restart_keeps_roots: BTreeMap<String, bool>,
 }
 
 /// The message of a scheduler that has no room to store the definitions.
@@ -128,6 +136,12 @@ impl Located<'_> {
 }
 
 impl Replies {
+    fn restart_keeps_roots(&self, stack: &Stack) -> BTreeMap<String, bool> {
+        let apps = stack.objects.iter().filter(|object| object.kind == Kind::App);
+        let diffs = self.workloads.iter().flat_map(|diff| &diff.apps);
+        apps.zip(diffs).filter_map(|(app, diff)| Some((app.id.clone(), diff.restart_keeps_roots?))).collect()
+    }
+
     /// The changed fields of each object. There are none for networks, and for definitions that are refused. Instances that
     /// may run another definition than the stored one count as a change.
     pub fn changes(
@@ -192,7 +206,7 @@ fn add_rejections(errors: &[Rejected], located: Located<'_>, snapshot: &Snapshot
     findings.errors.extend(problems);
 }
 
-/// The [changes](Replies::changes) of a stack. A full disk may refuse the `skipped` services, which won't be sent, so then
+/// Has the schedulers compare a stack. A full disk may refuse the `skipped` services, which won't be sent, so then
 /// they are left out.
 pub fn compare(
     facts: &Facts,
@@ -200,10 +214,16 @@ pub fn compare(
     skipped: &BTreeSet<usize>,
     secrets: &[NewSecret],
     findings: &mut Findings,
-) -> Step<Vec<Vec<FieldChange>>> {
+) -> Step<Differences> {
     let run = DryRun::new(located.stack, &facts.snapshot, secrets);
     match facts.answers.dry_runs.get_or_ask(run, |run| Question::DryRun(Box::new(run)))? {
-        Ok(replies) => return Ok(replies.changes(located, &facts.snapshot, findings)),
+        Ok(replies) => {
+            let changes = replies.changes(located, &facts.snapshot, findings);
+            return Ok(Differences {
+                changes,
+                restart_keeps_roots: replies.restart_keeps_roots(located.stack),
+            });
+        }
         Err(DiskFull(message)) if skipped.is_empty() => return Err(anyhow::anyhow!("{message}").into()),
         Err(_) => {}
     }
@@ -213,11 +233,11 @@ pub fn compare(
         stack.objects.remove(*index);
     }
     let selected = Located { stack: &stack, nodes: &[] };
-    let mut changes = compare(facts, selected, &BTreeSet::new(), secrets, findings)?;
+    let mut differences = compare(facts, selected, &BTreeSet::new(), secrets, findings)?;
     for index in skipped {
-        changes.insert(*index, Vec::new());
+        differences.changes.insert(*index, Vec::new());
     }
-    Ok(changes)
+    Ok(differences)
 }
 
 /// Whether an app has other persistent volumes than in the cluster.

@@ -70,6 +70,8 @@ pub enum Question {
     MayListSecrets(String),
     /// What are the master's keyed digests of these hashes?
     Digests(Vec<String>),
+    /// The same, for a decision that can do without them.
+    SourceDigests(Vec<String>),
     /// What would the schedulers change or refuse?
     DryRun(Box<DryRun>),
     /// How do these directories differ from their volumes?
@@ -91,6 +93,8 @@ pub struct Answers {
     pub secrets: Option<SecretList>,
     pub may_list_secrets: Asked<String, bool>,
     pub digests: Asked<Vec<String>, Vec<String>>,
+    /// `None` if the master has no key, or the user may not use it.
+    pub source_digests: Asked<Vec<String>, Option<Vec<String>>>,
     pub dry_runs: Asked<DryRun, Result<Replies, DiskFull>>,
     pub files: Asked<Vec<Comparison>, Vec<anyhow::Result<FileChanges>>>,
 }

@@ -16,6 +16,8 @@ pub mod prepare;
 pub mod probes;
 pub mod removal;
 mod repeats;
+#[cfg(test)]
+mod retranslation_tests;
 pub mod services;
 pub mod snapshot;
 pub mod source;

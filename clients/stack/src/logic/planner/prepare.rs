@@ -19,7 +19,7 @@ use model::overview::FieldChange;
 use model::secrets::SecretPath;
 use model::stacks::{StackRecord, StackSettings, find_other};
 
-use super::dry_run::{self, Located};
+use super::dry_run::{self, Differences, Located};
 use super::facts::{Facts, Halt, Question, Step};
 use super::findings::Findings;
 use super::hazards;
@@ -32,7 +32,7 @@ use super::snapshot::{Key, Snapshot};
 use super::source::Source;
 use crate::logic::definitions::define::{Defined, define};
 use crate::logic::definitions::{
-    deployed, dockerenv, mount_diff, mount_points, privileges, restarts, unrecognized,
+    deployed, dockerenv, mount_diff, mount_points, privileges, restarts, retranslation, unrecognized,
 };
 use crate::logic::files::project_files::{self, Directory};
 use crate::logic::files::{in_place, outdated_secrets, secrets};
@@ -279,12 +279,13 @@ fn draft(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Findi
 
     let nodes = if let Source::Native(native) = source { native.nodes.as_slice() } else { &[] };
     let located = Located { stack: &stack, nodes };
-    let mut changes = dry_run::compare(facts, located, &skipped, &secrets, &mut findings)?;
-    if placed.unpin_changed(&mut stack, &changes) {
+    let mut differences = dry_run::compare(facts, located, &skipped, &secrets, &mut findings)?;
+    if placed.unpin_changed(&mut stack, &differences.changes) {
         let located = Located { stack: &stack, nodes };
         let repeated = &mut Findings::default();
-        changes = dry_run::compare(facts, located, &skipped, &secrets, repeated)?;
+        differences = dry_run::compare(facts, located, &skipped, &secrets, repeated)?;
     }
+    let Differences { changes, restart_keeps_roots } = differences;
 
     let mut plan = Plan {
         stack,
@@ -307,6 +308,16 @@ fn draft(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Findi
     add_actions(&mut plan, changes, snapshot);
     if let Some(project) = source.project() {
         options.selection.adapt(&mut plan, project, snapshot)?;
+    }
+    if source.is_compose() {
+        retranslation::keep_files(
+            facts,
+            &mut plan,
+            source.project(),
+            &restart_keeps_roots,
+            options,
+            &mut findings,
+        )?;
     }
     if let Some(claim) = assignment.claim {
         claim.add_to(&mut plan);

@@ -8,7 +8,7 @@ use model::stacks::StackRecord;
 use serde_json::json;
 
 use super::dry_run::{DiskFull, DryRun, Replies};
-use super::facts::{Facts, Halt, Question};
+use super::facts::{Facts, Halt, Question, Step};
 use super::findings::Findings;
 use super::options::Options;
 use super::plan::Plan;
@@ -18,6 +18,7 @@ use super::snapshot::{Deployed, Key};
 use super::source::Source;
 use crate::fixtures;
 use crate::logic::definitions::deployed;
+use crate::logic::files::secrets;
 
 const SHOP: &str =
     "services:\n  db: {image: 'db:1', volumes: ['data:/data']}\n  web: {image: 'web:1'}\nvolumes: {data: {}}";
@@ -27,6 +28,8 @@ pub(super) struct Cluster {
     pub(super) facts: Facts,
     asked: Vec<&'static str>,
     pub(super) registry: Resolution,
+    /// The master's key for digests.
+    pub(super) key: Option<&'static str>,
     pub(super) marathon: fn(&DryRun) -> Result<Replies, DiskFull>,
 }
 
@@ -48,7 +51,7 @@ impl Cluster {
         facts.answers.permissions = Some(Default::default());
         facts.answers.stack_records = Some(Vec::new());
         let registry = view(&json!({"image": {"digest": "sha256:1", "platform": "linux/amd64"}}));
-        Cluster { facts, asked: Vec::new(), registry, marathon: find_no_changes }
+        Cluster { facts, asked: Vec::new(), registry, key: Some("key"), marathon: find_no_changes }
     }
 
     /// A cluster that has carried out the plan of this project.
@@ -85,12 +88,21 @@ impl Cluster {
                 .unwrap_or(project);
         let source = Source::Compose(Box::new(project));
 
+        self.decide(Some(&source), |facts| prepare::plan(facts, &source, options))
+    }
+
+    /// Repeats a decision until it has no question.
+    pub(super) fn decide<T>(
+        &mut self,
+        source: Option<&Source>,
+        mut step: impl FnMut(&Facts) -> Step<T>,
+    ) -> anyhow::Result<T> {
         while self.asked.len() < 30 {
-            match prepare::plan(&self.facts, &source, options) {
+            match step(&self.facts) {
                 Ok(result) => return Ok(result),
                 Err(Halt::Fail(error)) => return Err(error),
                 Err(Halt::Ask(question)) => {
-                    let kind = self.answer(&source, question);
+                    let kind = self.answer(source, question);
                     self.asked.push(kind);
                 }
             }
@@ -98,11 +110,19 @@ impl Cluster {
         panic!("the questions don't end: {:?}", self.asked)
     }
 
-    fn answer(&mut self, source: &Source, question: Question) -> &'static str {
+    /// Begins another command, which asks again about what may have changed.
+    pub(super) fn forget_answers(&mut self) {
+        self.asked.clear();
+        self.facts.answers.translations = Default::default();
+        self.facts.answers.dry_runs = Default::default();
+        self.facts.answers.source_digests = Default::default();
+    }
+
+    fn answer(&mut self, source: Option<&Source>, question: Question) -> &'static str {
         let Facts { answers, probes, snapshot, .. } = &mut self.facts;
         match question {
             Question::Translation(options) => {
-                let project = source.project().unwrap();
+                let project = source.and_then(Source::project).unwrap();
                 let deployed = deployed::copies(project, snapshot);
                 let stack = translate(project, &translate::Options { deployed, ..*options.clone() });
                 answers.translations.insert(*options, stack);
@@ -116,6 +136,14 @@ impl Cluster {
                     .collect();
                 answers.images.insert(lookups, Some(found));
                 "images"
+            }
+            Question::SourceDigests(hashes) => {
+                let keyed = |key| {
+                    hashes.iter().map(|hash| secrets::hash(format!("{key}{hash}").as_bytes())).collect()
+                };
+                let digests = self.key.map(keyed);
+                answers.source_digests.insert(hashes, digests);
+                "digests"
             }
             Question::DryRun(run) => {
                 let replies = (self.marathon)(&run);
@@ -170,7 +198,7 @@ fn unchanged_project_needs_one_translation_and_one_dry_run() {
     let mut cluster = Cluster::running(&services(3));
     let (plan, findings) = cluster.plan(&services(3), &Options::default()).unwrap();
     assert_eq!(errors(&findings) + &plan.describe(), "");
-    assert_eq!(cluster.asked, ["translation", "dry run"]);
+    assert_eq!(cluster.asked, ["translation", "dry run", "digests"]);
 }
 
 #[test]

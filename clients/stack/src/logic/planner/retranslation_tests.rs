@@ -1,0 +1,216 @@
+//! Which updates leave a service its files, when the translation has changed since its deploy.
+
+use api::definition::Definition;
+use client::{Diff, StackDiff, view};
+use compose::stack::Kind;
+use model::stacks::{SourceHashes, StackSettings};
+use serde_json::json;
+
+use super::dry_run::{DiskFull, DryRun, Replies};
+use super::findings::Findings;
+use super::options::Options;
+use super::plan::Plan;
+use super::snapshot::Key;
+use super::tests::{Cluster, errors};
+use crate::logic::definitions::restarts::keeps_files;
+use crate::logic::definitions::retranslation;
+use crate::logic::images::kept_images::after_apply;
+
+const WEB: &str = "services: {web: {image: 'web:1', environment: {PASSWORD: first}}}";
+const EDITED: &str = "services: {web: {image: 'web:1', environment: {PASSWORD: second}}}";
+
+fn reply(fields: &[&str], restart_keeps_roots: Option<bool>) -> Replies {
+    let changes = fields.iter().map(|field| view(&json!({"field": field, "old": 1, "new": 2}))).collect();
+    let apps = vec![Diff { changes: Some(changes), restart_keeps_roots, ..Diff::default() }];
+    Replies { workloads: Ok(StackDiff { apps, ..StackDiff::default() }), jobs: Vec::new() }
+}
+
+/// A Marathon that reports these changed fields, and this answer about the roots.
+macro_rules! marathon {
+    ($fields:expr, $keeps_roots:expr) => {
+        |_: &DryRun| Ok::<_, DiskFull>(reply(&$fields, $keeps_roots))
+    };
+}
+
+fn deployed(cluster: &mut Cluster) -> &mut Definition {
+    &mut cluster.facts.snapshot.objects.get_mut(&Key::new(Kind::App, "/shop/web")).unwrap().definition
+}
+
+fn settings(cluster: &mut Cluster) -> &mut StackSettings {
+    &mut cluster.facts.record.as_mut().unwrap().settings
+}
+
+fn plan(cluster: &mut Cluster, yaml: &str, options: &Options) -> (Plan, Findings) {
+    cluster.forget_answers();
+    cluster.plan(yaml, options).unwrap()
+}
+
+/// A cluster whose service has the request of CPUs of another translation, and no hash.
+fn without_hash() -> Cluster {
+    let mut cluster = Cluster::running(WEB);
+    deployed(&mut cluster).app_mut().unwrap().cpus = 0.1.into();
+    settings(&mut cluster).sources = SourceHashes::default();
+    cluster.marathon = marathon!(["cpus"], Some(true));
+    cluster
+}
+
+/// The same after an `up` that had that translation, and so changed nothing.
+fn with_hash() -> Cluster {
+    let mut cluster = without_hash();
+    let marathon = std::mem::replace(&mut cluster.marathon, marathon!([], Some(true)));
+    let (unchanged, _) = plan(&mut cluster, WEB, &Options::default());
+    *settings(&mut cluster) = after_apply(&unchanged);
+    cluster.marathon = marathon;
+    cluster
+}
+
+fn is_kept(cluster: &mut Cluster, plan: &Plan) -> bool {
+    keeps_files(&plan.actions[0], deployed(cluster), &plan.stack.objects[0].definition)
+}
+
+fn up_keeps_files(mut cluster: Cluster, yaml: &str) -> bool {
+    let (plan, findings) = plan(&mut cluster, yaml, &Options::default());
+    assert_eq!(errors(&findings), "");
+    assert!(plan.actions[0].replaces());
+    is_kept(&mut cluster, &plan)
+}
+
+/// Carries out an `up`, and returns the definition from before.
+fn deploy(cluster: &mut Cluster, yaml: &str) -> Definition {
+    let (mut plan, _) = plan(cluster, yaml, &Options::default());
+    *settings(cluster) = after_apply(&plan);
+    std::mem::replace(deployed(cluster), plan.stack.objects.remove(0).definition)
+}
+
+#[test]
+fn unedited_service_restarts_with_its_files() {
+    let mut cluster = with_hash();
+    let (plan, _) = plan(&mut cluster, WEB, &Options::default());
+    assert!(is_kept(&mut cluster, &plan));
+    assert!(plan.describe().contains("no edit, but a new version of tepui"), "{}", plan.describe());
+}
+
+#[test]
+fn edit_new_image_other_definition_or_other_rights_replace_a_service() {
+    assert!(!up_keeps_files(with_hash(), EDITED));
+
+    let mut pulled = with_hash();
+    pulled.marathon = marathon!(["cpus", "digest of web:1"], Some(true));
+    assert!(!up_keeps_files(pulled, WEB));
+
+    let mut changed_by_hand = with_hash();
+    deployed(&mut changed_by_hand).app_mut().unwrap().mem = 999.into();
+    assert!(!up_keeps_files(changed_by_hand, WEB));
+
+    let mut confined = with_hash();
+    confined.marathon = marathon!(["cpus", "cap-add"], Some(false));
+    assert!(!up_keeps_files(confined, WEB));
+}
+
+#[test]
+fn service_without_a_hash_keeps_its_files_if_its_digest_is_the_same() {
+    assert!(up_keeps_files(without_hash(), EDITED));
+
+    let mut pulled = without_hash();
+    pulled.marathon = marathon!(["digest of web:1"], Some(true));
+    assert!(!up_keeps_files(pulled, WEB));
+}
+
+#[test]
+fn hashes_count_only_with_their_key() {
+    for key in [Some("rotated"), None] {
+        let mut cluster = with_hash();
+        cluster.key = key;
+        assert!(up_keeps_files(cluster, WEB), "{key:?}");
+    }
+}
+
+#[test]
+fn forced_recreation_discards_the_files() {
+    let mut options = Options::default();
+    options.selection.recreate = true;
+    for mut cluster in [with_hash(), without_hash()] {
+        let (plan, _) = plan(&mut cluster, WEB, &options);
+        assert!(!is_kept(&mut cluster, &plan));
+    }
+}
+
+#[test]
+fn stopped_scaled_and_restarted_service_is_still_recognized() {
+    let mut cluster = with_hash();
+    let app = deployed(&mut cluster);
+    app.app_mut().unwrap().instances = 0.into();
+    app.set_label(api::labels::STOPPED_LABEL, "3");
+    app.set_label(model::replicas::RESTARTS_LABEL, "4");
+    app.pin("a1");
+    cluster.marathon = marathon!(["cpus", "instances", "labels.tepui.stack.stopped"], Some(true));
+    assert!(up_keeps_files(cluster, WEB));
+}
+
+#[test]
+fn interrupted_or_postponed_edit_can_be_resumed_or_withdrawn() {
+    for no_recreate in [false, true] {
+        for (yaml, expected) in [(WEB, true), (EDITED, false)] {
+            let mut cluster = with_hash();
+            let mut options = Options::default();
+            options.selection.no_recreate = no_recreate;
+            let (unsent, _) = plan(&mut cluster, EDITED, &options);
+            *settings(&mut cluster) = unsent.settings;
+            assert_eq!(up_keeps_files(cluster, yaml), expected, "{yaml}, no_recreate: {no_recreate}");
+        }
+    }
+}
+
+#[test]
+fn undoing_an_edit_is_an_edit() {
+    for edited in [EDITED.to_owned(), WEB.replace("environment", "stop_grace_period: 1m, environment")] {
+        let mut cluster = with_hash();
+        deploy(&mut cluster, WEB);
+        deploy(&mut cluster, &edited);
+        assert!(!up_keeps_files(cluster, WEB), "{edited}");
+    }
+}
+
+#[test]
+fn rollback_keeps_the_files_only_if_it_undoes_a_translation() {
+    for (yaml, expected) in [(WEB, true), (EDITED, false)] {
+        let mut cluster = with_hash();
+        let mut released = deploy(&mut cluster, yaml);
+        let (mut rollback, mut findings) = plan(&mut cluster, yaml, &Options::default());
+        if let Some(count) = deployed(&mut cluster).label(model::replicas::RESTARTS_LABEL) {
+            released.set_label(model::replicas::RESTARTS_LABEL, count);
+        }
+        rollback.stack.objects[0].definition = released;
+        rollback.actions[0] = super::plan::Action::Update(vec![view(&json!({"field": "cpus"}))]);
+        rollback.settings = settings(&mut cluster).clone();
+
+        let answers = [("/shop/web".to_owned(), true)].into();
+        let options = Options::default();
+        let decide = |facts: &_| {
+            retranslation::keep_files(facts, &mut rollback, None, &answers, &options, &mut findings)
+        };
+        cluster.decide(None, decide).unwrap();
+        assert_eq!(is_kept(&mut cluster, &rollback), expected, "{yaml}");
+    }
+}
+
+#[test]
+fn marathon_of_the_last_release_gets_no_translation_that_costs_files() {
+    for new_cluster in [with_hash, without_hash] {
+        let mut cluster = new_cluster();
+        cluster.marathon = marathon!(["cpus", "labels.tepui.x"], None);
+        let (postponed, findings) = plan(&mut cluster, WEB, &Options::default());
+        assert_eq!(errors(&findings) + &postponed.describe(), "");
+        assert!(findings.notes.iter().any(|note| note.message.contains("until the servers are upgraded")));
+
+        cluster.marathon = marathon!(["cpus", "instances"], None);
+        assert!(errors(&plan(&mut cluster, WEB, &Options::default()).1).contains("would lose its files"));
+
+        cluster.marathon = marathon!(["labels.tepui.x"], None);
+        assert!(up_keeps_files(cluster, WEB));
+
+        let mut cluster = new_cluster();
+        cluster.marathon = marathon!(["cpus", "env.PASSWORD"], None);
+        assert!(!up_keeps_files(cluster, EDITED));
+    }
+}
