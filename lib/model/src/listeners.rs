@@ -13,8 +13,8 @@ pub fn path(agent_id: &str, task_id: &str) -> String {
     format!("/agent/{}/listeners?task_id={}", encode(agent_id), encode(task_id))
 }
 
-/// Whether an error response to [`path`] means that a retry won't get an answer either: master or agent is too old, the
-/// host can't tell, or the client may not ask.
+/// Whether an error response to [`path`] means that a retry won't get an answer either: the master is that of Mesos,
+/// the host can't tell, or the client may not ask.
 pub fn is_unavailable(status: u16, body: &[u8]) -> bool {
     // A 404 with a message is about an agent that the master doesn't know yet, or a container that has just exited.
     matches!(status, 401 | 403 | 501) || (status == 404 && body.is_empty())
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn temporary_errors_differ_from_an_older_agent() {
+    fn temporary_errors_differ_from_a_missing_route() {
         assert!(is_unavailable(404, b"") && is_unavailable(501, b"why"));
         assert!(
             !is_unavailable(404, b"unknown agent") && !is_unavailable(409, b"") && !is_unavailable(503, b"")

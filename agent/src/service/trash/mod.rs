@@ -226,8 +226,6 @@ impl Trash {
             age: Some(0.0),
             is_kept: true,
             is_diverged,
-            // This keeps earlier versions from deleting it after a downgrade.
-            assigned_at: f64::from(u32::MAX),
             ..TrashEntry::default()
         };
 

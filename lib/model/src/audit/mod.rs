@@ -1,7 +1,6 @@
 //! The search of all audit logs of a cluster: its filter, and the merged results.
 //!
-//! Each component applies the filter to its own log when `/audit` has the parameter `search=true`. Older versions ignore
-//! that parameter and return their newest entries, which are then filtered here.
+//! Each component applies the filter to its own log when `/audit` has the parameter `search=true`.
 
 mod paths;
 #[cfg(test)]
@@ -41,7 +40,7 @@ crate::answers! {
         /// The reason why this log's entries are not written, if any.
         #[serde(skip_serializing_if = "Option::is_none")]
         problem: Option<String>,
-        /// False in the response of an older version.
+        /// Capability flag, always set: readers of level 1 need it. Delete it at level 3.
         is_filtered: bool,
     }
 
@@ -264,21 +263,6 @@ impl AuditResults {
             Err(failure) => return self.add_missing(source, &failure.to_string()),
         };
 
-        // An older version has ignored the filter, so it is applied here. Passing `Some` redacts nothing.
-        if !results.is_filtered {
-            let problem = if results.has_more {
-                format!("runs an older version, so only its newest {} entries were searched", filter.limit)
-            } else {
-                "runs an older version, whose entries may lack paths".to_owned()
-            };
-            self.add_missing(source, &problem);
-            results.has_more = false;
-            results.entries = results
-                .entries
-                .into_iter()
-                .filter_map(|matched| filter.select(matched.entry, &Some))
-                .collect();
-        }
         if let Some(problem) = &results.problem {
             self.add_missing(source, problem);
         }
@@ -323,9 +307,7 @@ impl fmt::Display for SearchFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             SearchFailure::NoAnswer => f.write_str("doesn't answer, so its entries are missing"),
-            SearchFailure::Forbidden => {
-                f.write_str("refused the search; an older version shows its entries only to cluster admins")
-            }
+            SearchFailure::Forbidden => f.write_str("refused the search, so its entries are missing"),
             SearchFailure::Other(message) => write!(f, "its entries are missing: {message}"),
         }
     }

@@ -124,20 +124,15 @@ fn merged_results_are_limited_and_name_what_is_missing() {
     };
     let mut all = AuditResults::default();
     let entries = vec![at(3, "anna|third"), at(1, "anna|first")];
-    all.add(&source("m1", "master"), Ok(AuditResults { entries, is_filtered: true, ..all.clone() }), &filter);
+    all.add(&source("m1", "master"), Ok(AuditResults { entries, ..all.clone() }), &filter);
     assert!(!all.has_more);
-    let entries = vec![at(4, "bob|other"), at(2, "anna|PUT /secrets/shop/key")];
-    let older = AuditResults { entries, has_more: true, ..AuditResults::default() };
-    all.add(&source("a1", "agent"), Ok(older), &filter);
+    let entries = vec![at(2, "anna|second")];
+    all.add(&source("a1", "agent"), Ok(AuditResults { entries, ..AuditResults::default() }), &filter);
     for component in ["master", "marathon"] {
         all.add(&source("m2", component), Err(SearchFailure::NoAnswer), &filter);
     }
-    let rows: Vec<_> = all.entries.iter().map(|found| (found.host.as_str(), found.paths.concat())).collect();
-    assert_eq!((rows, all.has_more), (vec![("m1", String::new()), ("a1", "/shop/key".to_owned())], true));
+    let rows: Vec<_> = all.entries.iter().map(|found| found.host.as_str()).collect();
+    assert_eq!((rows, all.has_more), (vec!["m1", "a1"], true));
     let missing: Vec<String> = all.missing.iter().map(ToString::to_string).collect();
-    let expected = [
-        "a1 (agent): runs an older version, so only its newest 2 entries were searched",
-        "m2 (master, marathon): doesn't answer, so its entries are missing",
-    ];
-    assert_eq!(missing, expected);
+    assert_eq!(missing, ["m2 (master, marathon): doesn't answer, so its entries are missing"]);
 }

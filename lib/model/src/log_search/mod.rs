@@ -69,10 +69,10 @@ pub struct Matches {
     /// Bytes at the start of the range that rotation has removed; 0 if the search stopped before it got there.
     #[serde(default)]
     pub removed: u64,
-    /// Whether context was requested and added. Older agents ignore the request.
+    /// Whether context was requested and added.
     #[serde(default)]
     pub has_context: bool,
-    /// Whether [`LogSearch::until`] was applied. Older agents ignore it, and some loggers record no times.
+    /// Whether [`LogSearch::until`] was applied. Some loggers record no times.
     #[serde(default)]
     pub has_until: bool,
 }

@@ -160,10 +160,3 @@ fn output_that_rotation_has_removed_is_reported() {
     let removed = |start| LogSearch { range: start..99, ..search("x") }.run(&log, &|| false).unwrap().removed;
     assert_eq!([0, 70, 77, 90].map(removed), [77, 7, 0, 0]);
 }
-
-#[test]
-fn results_of_older_agents_have_no_context() {
-    let json = r#"{"lines": [{"offset": 0, "text": "x", "is_cut": false}], "end": 2}"#;
-    let found: Matches = serde_json::from_str(json).unwrap();
-    assert!(!found.has_context && !found.has_until && found.match_count() == 1);
-}

@@ -249,7 +249,7 @@ pub struct ProblemList {
     pub problems: Vec<Problem>,
 }
 
-/// The JSON of a list. Advice has its own key, since earlier versions take an unknown severity for critical.
+/// The JSON of a list. Advice has its own key, so that a script which reads `problems` sees only failures.
 #[derive(Deserialize, Serialize)]
 struct SplitList {
     problems: Vec<Problem>,
