@@ -209,9 +209,8 @@ impl NetworkManager {
 
         let mut separation = None;
         if let Some(membership) = membership {
-            let waited =
-                self.blocking(move |networks| networks.services.wait_for_peers(networks, membership));
-            separation = waited.await?.context(CONNECT)?;
+            let waited = self.blocking(move |networks| networks.services.wait_for_peers(membership));
+            separation = Some(waited.await?.context(CONNECT)?);
         }
 
         let interfaces =

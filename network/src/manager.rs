@@ -305,16 +305,16 @@ impl NetworkManager {
         self.0.services.receive(message);
     }
 
-    /// Tries whether ports such as `3000/tcp,53/udp` can be published on this host. None under an older master.
-    pub async fn check_ports(&self, list: &str) -> Result<Option<PortReport>, Error> {
+    /// Tries whether ports such as `3000/tcp,53/udp` can be published on this host.
+    pub async fn check_ports(&self, list: &str) -> Result<PortReport, Error> {
         let list = list.to_owned();
         let checked = self.blocking(move |networks| {
-            let Some(mut report) = networks.services.check_ports(networks, &list)? else { return Ok(None) };
-            let problem = networks.services.separation_problem();
+            let mut report = networks.services.check_ports(networks, &list)?;
+            let problem = crate::services::separation_problem();
             report.separates_networks = problem.is_none();
             problem.unwrap_or_default().clone_into(&mut report.separation_problem);
             report.has_ipv6 = !forwarding::ipv6_devices().is_empty();
-            Ok::<Option<PortReport>, Error>(Some(report))
+            Ok(report)
         });
         checked.await?
     }

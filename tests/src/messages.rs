@@ -19,9 +19,7 @@ pub fn event_of(link: LinkId, body: Body) -> Event {
             let info = m.agent.expect("agents send their description");
             let mut registration = registration(info, m.version, m.address, m.capabilities, m.incarnation);
             registration.problem = Unreadiness::from_link(m.problem, m.is_disk_full);
-            registration.runs_executors = m.runs_executors;
-            registration.enforces_policies = m.enforces_policies;
-            registration.pulls_from_servers = m.pulls_from_servers;
+            registration.level = link::agent_level(m.level, &m.release);
             add_checkpointed(&mut registration, &m.checkpointed_resources);
             Event::AgentRegisters { link, registration: registration.into() }
         }
@@ -30,9 +28,7 @@ pub fn event_of(link: LinkId, body: Body) -> Event {
             let agent = AgentId::from(info.id.as_ref().expect("an agent that comes back has an id"));
             let mut registration = registration(info, m.version, m.address, m.capabilities, m.incarnation);
             registration.problem = Unreadiness::from_link(m.problem, m.is_disk_full);
-            registration.runs_executors = m.runs_executors;
-            registration.enforces_policies = m.enforces_policies;
-            registration.pulls_from_servers = m.pulls_from_servers;
+            registration.level = link::agent_level(m.level, &m.release);
             add_checkpointed(&mut registration, &m.checkpointed_resources);
             let report = AgentReport {
                 registration,
@@ -75,7 +71,7 @@ pub fn event_of(link: LinkId, body: Body) -> Event {
         }
         Body::Heartbeat(_) | Body::Grants(_) => Event::LinkSilence { link, since: None },
         Body::ImageStatus(m) => Event::ImageStatus { link, status: m.into() },
-        Body::HeldVolumes(m) => Event::VolumesHeld { link, report: Box::new(m), is_polled: false },
+        Body::HeldVolumes(m) => Event::VolumesHeld { link, report: Box::new(m) },
         Body::HeldImages(m) => Event::ImagesHeld { link, images: master::logic::HeldImages::new(&m.names) },
         Body::ToTracker(m) => {
             Event::ToTracker { link, message: m.body.expect("a message has a body").into() }
@@ -101,9 +97,7 @@ fn registration(
         address,
         is_located: false,
         capabilities,
-        runs_executors: false,
-        enforces_policies: false,
-        pulls_from_servers: false,
+        level: link::LEVEL,
         release: String::new(),
         incarnation,
         proof: Default::default(),
@@ -117,7 +111,7 @@ fn add_checkpointed(registration: &mut AgentRegistration, messages: &[v1::Resour
         registration.total.with_checkpointed(&checkpointed).expect("they fit into the total");
 }
 
-/// Converts tasks with their launch ids, which older agents don't send.
+/// Converts tasks with their launch ids, which agents of level 0 may not send.
 fn reported(tasks: Vec<v1::Task>, launches: Vec<String>) -> Vec<ReportedTask> {
     let launches = launches.iter().map(|launch| LaunchId::parse(launch)).chain(repeat(None));
     let convert = |(task, launch): (v1::Task, Option<LaunchId>)| {

@@ -33,8 +33,6 @@ pub struct ScriptedAgent {
     /// Whether it ignores pings.
     pub silent: bool,
     pub address: String,
-    /// Whether its version supports neither executors of frameworks nor launch ids.
-    is_older: bool,
     /// The launches of each task by framework and task id, oldest first.
     launches: BTreeMap<(String, String), Vec<LaunchId>>,
     /// Operations that it has received and not ended, oldest first.
@@ -183,7 +181,7 @@ impl Scenario {
         self.agents[name].link.unwrap_or_else(|| panic!("{name} has no link"))
     }
 
-    /// `registers cpus:4;mem:1024 [incarnation=2] [login=x] [address=10.0.0.1:5051] [version=1.0.0] [region=r] [older]`
+    /// `registers cpus:4;mem:1024 [incarnation=2] [login=x] [address=10.0.0.1:5051] [version=1.0.0] [region=r] [level=0]`
     fn register(&mut self, name: &str, total: &str, options: &[&str]) {
         let count = self.agents.len() + 1;
         let agent = self.agents.entry(name.to_owned()).or_insert_with(|| ScriptedAgent {
@@ -192,14 +190,13 @@ impl Scenario {
         });
         agent.total = total.to_owned();
         agent.region = option(options, "region").map(str::to_owned);
-        agent.is_older = options.contains(&"older");
         agent.id = None;
         let registration = Box::new(self.registration(name, options));
         let link = self.new_link(name);
         self.step(Event::AgentRegisters { link, registration });
     }
 
-    /// `re-registers [upgraded] [same_link] [hostname=h] [zone=z] [total=cpus:8] [with f/t1 RUNNING cpus:1 …]`, and the
+    /// `re-registers [same_link] [hostname=h] [zone=z] [total=cpus:8] [with f/t1 RUNNING cpus:1 …]`, and the
     /// options of `registers`.
     fn reregister(&mut self, name: &str, words: &[&str]) {
         let mut parts = words.splitn(2, |word| *word == "with");
@@ -213,7 +210,6 @@ impl Scenario {
             agent.region = Some(region.to_owned()).filter(|region| region != "none");
         }
         agent.pending.clear();
-        agent.is_older &= !options.contains(&"upgraded");
         let mut registration = self.registration(name, options);
         if let Some(hostname) = option(options, "hostname") {
             registration.info.hostname = hostname.to_owned();
@@ -244,9 +240,8 @@ impl Scenario {
             address: option(options, "address").unwrap_or(&agent.address).to_owned(),
             is_located: false,
             capabilities: ["TASK_RESOURCE_LIMITS", "AGENT_OPERATION_FEEDBACK"].map(str::to_owned).into(),
-            runs_executors: !agent.is_older,
-            enforces_policies: !agent.is_older,
-            pulls_from_servers: !agent.is_older,
+            level: option(options, "level")
+                .map_or(wire::link::LEVEL, |level| level.parse().expect("a number")),
             release: String::new(),
             incarnation: option(options, "incarnation").unwrap_or("1").to_owned(),
             proof: proof(options),

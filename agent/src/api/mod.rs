@@ -99,7 +99,6 @@ pub(crate) struct ClientRights {
     pub(crate) authenticated: bool,
     /// Whether the client may use endpoints that change something.
     pub(crate) may_write: bool,
-    /// The name is empty if the master is of an older version.
     pub(crate) caller: Caller,
 }
 

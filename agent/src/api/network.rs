@@ -81,7 +81,6 @@ pub(super) async fn listeners(
         .filter(|task| task.run.task.as_str() == id)
         .map(|task| task.container.clone().unwrap_or_else(|| task.run.container.clone()))
         .find(|container| view.is_live(container));
-    // Not 404, with which older agents answer.
     let container =
         container.ok_or_else(|| ErrorResponse::new(StatusCode::CONFLICT, "The task is not running"))?;
 
@@ -109,15 +108,14 @@ pub(super) async fn listeners(
 /// `/ports`: whether ports can be published on this host.
 pub(super) async fn check_ports(api: &Api, query: &Query) -> Result<Response<Body>, ErrorResponse> {
     let ports = query.get("ports").unwrap_or_default();
-    let report = match api.context.containers.network() {
+    let mut report = match api.context.containers.network() {
         Some(network) => {
             network.check_ports(ports).await.map_err(|error| bad_request(error_chain(&error)))?
         }
-        None => Some(model::services::PortReport::default()),
+        None => model::services::PortReport::default(),
     };
-    let mut report = report
-        .ok_or_else(|| ErrorResponse::new(StatusCode::NOT_FOUND, "The master has no published ports"))?;
-    // The report also tells the client what this agent supports. This version always keeps the files of data directories.
+
+    // Capability flags for commands of level 1.
     report.keeps_files = true;
     report.mounts_subpaths = true;
     report.creates_dockerenv = true;

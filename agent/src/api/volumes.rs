@@ -52,6 +52,7 @@ pub(super) async fn list(api: &Api, caller: &Caller) -> Result<Response<Body>, E
     let visible = volumes.iter().filter(|(path, _)| rights.may(Action::ViewRole, &Object::role(path.role())));
     let rows = visible
         .map(|(path, users)| json!({"volume": path.to_string(), "role": path.role(), "containers": users}));
+    // `is_reported` is a capability flag for masters of level 1. Delete it at level 3.
     let answer = json!({"volumes": rows.collect::<Vec<_>>(), "is_reported": true});
     Ok(with_type(StatusCode::OK, media::JSON, answer.to_string().into()))
 }

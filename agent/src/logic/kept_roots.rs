@@ -135,7 +135,6 @@ impl State {
         let Some((id, wanted)) = self.wanted_root(run) else { return Ok(()) };
 
         if let Some(root) = self.roots.all.get(&id) {
-            // An older master passes on any label that a scheduler sets.
             if !root.path.is_root() && root.path != wanted.path {
                 return Err(format!("The kept root {id} belongs to another workload"));
             }

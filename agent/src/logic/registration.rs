@@ -83,13 +83,9 @@ impl State {
             }
             Body::Ping(ping) => self.ping(link, &ping),
             Body::Shutdown(shutdown) => {
-                // A master up to 4c2d514bd says it only in its text.
-                let is_gone =
-                    shutdown.is_gone.unwrap_or_else(|| shutdown.message.contains("was marked gone"));
-                self.start_shutdown(
-                    Initiator::Master { keeps_id: shutdown.keeps_id, is_gone },
-                    shutdown.message,
-                );
+                let initiator =
+                    Initiator::Master { keeps_id: shutdown.keeps_id, is_gone: shutdown.is_gone() };
+                self.start_shutdown(initiator, shutdown.message);
             }
             Body::RunTask(run) => self.run_task(*run),
             Body::RunTasks(run) => self.run_tasks(*run),
@@ -130,6 +126,15 @@ impl State {
         if let Err(mismatch) = link::check_protocol(message.protocol) {
             // Retried with back-off: another master may be elected soon, or this one upgraded.
             return self.warn(format!("Not registering with this master: {mismatch}"));
+        }
+
+        let level = message.level.max(1);
+        if !link::mixes_with(level) {
+            let side = if level > link::LEVEL { "this agent" } else { "the servers" };
+            self.warn(format!(
+                "The master has protocol level {level}, and this agent {}, so it gets no new tasks; upgrade {side}",
+                link::LEVEL
+            ));
         }
 
         // The master resends a drain that is still in progress.
@@ -232,9 +237,8 @@ impl State {
                 protocol: link::PROTOCOL_VERSION,
                 problem: self.problem_text(),
                 is_disk_full: self.is_disk_full(),
-                runs_executors: true,
-                enforces_policies: true,
-                pulls_from_servers: true,
+                level: link::LEVEL,
+                ..Default::default()
             }
             .into();
         };
@@ -261,13 +265,12 @@ impl State {
             completed,
             problem: self.problem_text(),
             is_disk_full: self.is_disk_full(),
-            runs_executors: true,
-            enforces_policies: true,
-            pulls_from_servers: true,
+            level: link::LEVEL,
             executors: executors.filter_map(|executor| reported_executor(executor)).collect(),
             launch_ids: tasks().map(|task| task.launch.as_str().to_owned()).collect(),
             completed_launch_ids,
             operations: (*self.operations.ended).clone(),
+            ..Default::default()
         }
         .into()
     }

@@ -199,7 +199,7 @@ impl State {
         runs.find(|run| run.stage != ExecutorStage::Ended && !run.kind.is_command())
     }
 
-    /// Finds the launch that a master's message refers to. Older masters name only the task.
+    /// Finds the launch that a master's message refers to. A message for any launch names only the task.
     pub(super) fn launch_of(&self, framework: &str, task: &str, launch: &str) -> TaskKey {
         let framework = FrameworkId::new(framework);
         let task = TaskId::new(task);

@@ -41,7 +41,7 @@ impl State {
             return self.drop_task(&key, why);
         }
 
-        // Older masters leave the choice to the agent.
+        // A container never has an empty id.
         let launch = if message.launch_id.is_empty() {
             self.new_container_id()
         } else {
@@ -312,7 +312,7 @@ impl State {
     /// Reports tasks that the master expects here and that never arrived.
     pub(super) fn reconcile(&mut self, message: &link::ReconcileTasks) {
         for (index, task) in message.task_ids.iter().enumerate() {
-            // Older masters send no launch ids; with an empty one, `launch_of` searches by task id.
+            // With an empty launch id, `launch_of` searches by task id.
             let launch = message.launch_ids.get(index).map_or("", String::as_str);
             let key = self.launch_of(&message.framework_id, task, launch);
             if !self.knows_task(&key) {

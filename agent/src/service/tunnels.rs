@@ -51,15 +51,9 @@ pub(crate) struct Tunnels {
 pub(crate) struct TunnelConnection(Weak<OnceCell<Channel>>);
 
 impl TunnelConnection {
-    /// The connection for a tunnel: the shared one, or a new one if the master doesn't support that.
-    fn for_tunnel(&mut self, may_share: bool) -> Arc<OnceCell<Channel>> {
-        if may_share && let Some(shared) = self.0.upgrade() {
-            return shared;
-        }
-        let connection = Arc::default();
-        if may_share {
-            self.0 = Arc::downgrade(&connection);
-        }
+    fn for_tunnel(&mut self) -> Arc<OnceCell<Channel>> {
+        let connection = self.0.upgrade().unwrap_or_default();
+        self.0 = Arc::downgrade(&connection);
         connection
     }
 }
@@ -98,7 +92,7 @@ impl Tunnels {
             }
         };
 
-        let connection = connection.for_tunnel(request.may_share_connection);
+        let connection = connection.for_tunnel();
         background::spawn(async move {
             let _permit = permit;
             let opening = connection.get_or_try_init(|| connecting);
@@ -205,12 +199,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tunnels_share_a_connection_if_the_master_supports_it() {
+    fn tunnels_share_a_connection() {
         let mut connection = TunnelConnection::default();
-        let first = connection.for_tunnel(true);
-        assert!(Arc::ptr_eq(&first, &connection.for_tunnel(true)));
-        assert!(!Arc::ptr_eq(&first, &connection.for_tunnel(false)));
-        assert!(Arc::ptr_eq(&first, &connection.for_tunnel(true)));
+        let first = connection.for_tunnel();
+        assert!(Arc::ptr_eq(&first, &connection.for_tunnel()));
         let closed = Arc::downgrade(&first);
         drop(first);
         assert!(closed.upgrade().is_none(), "it is closed after the last tunnel");

@@ -48,7 +48,11 @@ impl AgentLink for Link {
         let messages = self.messages.clone();
         tokio::spawn(async move {
             while let Ok(Some(message)) = incoming.message().await {
-                let _ = messages.send(message.body.unwrap());
+                let body = message.body.unwrap();
+                // These come at any time.
+                if !matches!(body, from_agent::Body::Heartbeat(_) | from_agent::Body::HeldVolumes(_)) {
+                    let _ = messages.send(body);
+                }
             }
             drop(outbox);
         });
@@ -138,6 +142,7 @@ impl TestMaster {
             master_id: "M".to_owned(),
             ping_timeout_seconds: 600.0,
             protocol: link::PROTOCOL_VERSION,
+            level: link::LEVEL,
             kept_roots: None,
         })
         .await;

@@ -317,7 +317,7 @@ async fn subpaths(world: &mut World) {
     };
     world.start().await;
     let last = end(world, mounting("old-master", "true", &image, vec![part("/in", Mode::Rw, "a")])).await;
-    assert!(last.starts_with("TASK_FAILED") && last.contains("upgrade all servers"), "{last}");
+    assert!(last.starts_with("TASK_FAILED") && last.contains("has not confirmed"), "{last}");
 
     let volumes = vec![part("/in", Mode::Rw, "a/b"), files_at("/all", Mode::Rw, &[])];
     let script = "echo film >/in/one && cat /all/a/b/one && busybox ln -s a /all/link";

@@ -45,6 +45,7 @@ fn registration(name: &str) -> Vec<u8> {
         address: "127.0.0.1:1".to_owned(),
         incarnation: name.to_owned(),
         protocol: link::PROTOCOL_VERSION,
+        level: link::LEVEL,
         ..Default::default()
     };
     FromAgent::from(register).encode_to_vec()
@@ -119,6 +120,7 @@ fn attach(to: SocketAddr) -> Connection {
 fn register(to: SocketAddr, name: &str, more: &[u8]) -> Connection {
     let mut connection = attach(to);
     connection.send_data(&message(0, &[&registration(name), more].concat()), false);
+    connection.message().or_fail("the grants");
     let answer = connection.message().or_fail("an answer to a registration");
     let answer = FromMaster::decode(answer.as_slice()).or_fail("a message of the link");
     assert!(matches!(answer.body, Some(link::from_master::Body::Registered(_))), "{answer:?}");

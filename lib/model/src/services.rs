@@ -130,17 +130,17 @@ pub struct PortReport {
     pub denied: Vec<String>,
     /// How to open the closed ones.
     pub remedies: Vec<String>,
-    /// The platform of the host's images, such as `linux/amd64`. Empty from agents that can't pull from the servers.
+    /// The platform of the host's images, such as `linux/amd64`.
     pub platform: String,
-    /// Whether the agent has the rules of [`ONE_HOST_LABEL`], and keeps the files of a directory that is data.
+    /// Capability flag, always set: commands of level 1 read it. Delete it at level 3.
     pub keeps_files: bool,
     /// Whether the agent enforces [`crate::stack_networks::NETWORKS_LABEL`]. If not, it runs such tasks unseparated.
     pub separates_networks: bool,
-    /// Why it doesn't, as a clause such as "its kernel lacks …". Empty from agents that are too old to know the label.
+    /// Why it doesn't, as a clause such as "its kernel lacks …".
     pub separation_problem: String,
-    /// Whether the agent mounts a [subpath](crate::named_volumes::NamedVolume::subpath) of a volume.
+    /// As `keeps_files`.
     pub mounts_subpaths: bool,
-    /// Whether the agent creates `/.dockerenv` for the tasks that ask for it.
+    /// As `keeps_files`.
     pub creates_dockerenv: bool,
     /// Whether clients can reach the host by IPv6, on which published ports are closed.
     pub has_ipv6: bool,

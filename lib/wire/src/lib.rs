@@ -14,6 +14,7 @@
 pub mod calls;
 mod invalid_input;
 pub mod json;
+pub mod level_1;
 pub mod link;
 mod maps;
 pub mod media;

@@ -67,8 +67,29 @@ impl<U: Message + Default> Decoder for LinkDecoder<U> {
     }
 }
 
-/// Version of the link's messages. Fields are only added, so that releases with the same version understand each other.
-/// The version changes when they no longer do. Each side sends it in its first message (`protocol`).
+/// Generation of tepui's own protocols: the link, and the HTTP APIs that commands use. Raise it in each release that
+/// changes one of them. Only neighbouring levels mix.
+pub const LEVEL: u32 = 2;
+
+/// Header in which a command sends its [`LEVEL`]. Clients of Mesos, Marathon and Chronos send none.
+pub const LEVEL_HEADER: &str = "tepui-level";
+
+/// Whether a peer of this level works together with this release.
+pub fn mixes_with(level: u32) -> bool {
+    level.abs_diff(LEVEL) <= 1
+}
+
+/// The level of an agent, from these fields of its registration. Levels below 2 send none.
+pub fn agent_level(level: u32, release: &str) -> u32 {
+    match level {
+        0 if release.is_empty() => 0,
+        0 => 1,
+        level => level,
+    }
+}
+
+/// Version of the link's messages, to which fields are only added. Each side sends it in its first message (`protocol`),
+/// and refuses any other, so that even running tasks are cut off. For a change of the messages raise [`LEVEL`] instead.
 pub const PROTOCOL_VERSION: u32 = 1;
 
 /// Error: the other side of a link uses another version of the protocol.
@@ -92,26 +113,11 @@ pub fn check_protocol(protocol: u32) -> Result<(), ProtocolVersionError> {
 /// Metadata key in the refusal of a standby master: address of the leading master as `host:port`.
 pub const LEADER: &str = "tepui-leader";
 
-/// Metadata key of links from agents that support [`OpenTunnel`].
-pub const TUNNELS: &str = "tepui-tunnels";
-
-/// Metadata key of links from agents that check permissions, and get [`Grants`].
-pub const GRANTS: &str = "tepui-grants";
-
 /// Metadata key of links from agents that support [`PullImage`].
 pub const IMAGE_PULLS: &str = "tepui-image-pulls";
 
-/// Metadata key of links from agents that support [`PullImage::resolve_only`].
-pub const IMAGE_DIGESTS: &str = "tepui-image-digests";
-
 /// Metadata key of links from agents that support [`FromTracker`].
 pub const IMAGE_SHARING: &str = "tepui-image-sharing";
-
-/// Metadata key of links from agents that send [`Heartbeat`]s, and of responses from masters that want them.
-pub const HEARTBEATS: &str = "tepui-heartbeats";
-
-/// Metadata key of responses from masters that want [`HeldVolumes`].
-pub const VOLUMES: &str = "tepui-volumes";
 
 /// Interval between two heartbeats of an agent.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);

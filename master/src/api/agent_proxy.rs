@@ -114,8 +114,7 @@ async fn tunnel_error(api: &Api, id: &str, why: TunnelError) -> ErrorResponse {
     let status = match why {
         TunnelError::Unknown => StatusCode::NOT_FOUND,
         TunnelError::Away | TunnelError::Stopped => StatusCode::SERVICE_UNAVAILABLE,
-        TunnelError::Unchecked => StatusCode::FORBIDDEN,
-        TunnelError::Older => StatusCode::NOT_IMPLEMENTED,
+        TunnelError::Incompatible => StatusCode::NOT_IMPLEMENTED,
         TunnelError::Late => StatusCode::GATEWAY_TIMEOUT,
         TunnelError::Broken => return ErrorResponse::new(StatusCode::BAD_GATEWAY, &why.to_string()),
     };

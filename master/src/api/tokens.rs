@@ -99,7 +99,6 @@ pub(super) async fn handle(api: &Api, request: HttpRequest, caller: &Caller) -> 
     // The body may arrive much later than the head, so the policy is read again.
     if method == Method::POST {
         let example = r#"{"name": "ci", "role": "edit", "path": "/shop", "valid_seconds": 86400}"#;
-        // Earlier masters refuse unknown fields of the body, but ignore the query.
         let may_shorten = query_of(request.uri()).get("shorten") == Some("true");
         let new_token = api.read_json(request, example).await?;
         Call { policy: api.policy(), ..call }.create(new_token, may_shorten).await

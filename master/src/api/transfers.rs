@@ -7,7 +7,7 @@ use http::StatusCode;
 use model::Timestamp;
 use model::volumes::backups::{BackupOverview, Target};
 use model::volumes::operations::{MAX_PARTS, Plan, Source};
-use model::volumes::transfers::{Progress, Replacement, Step, Transfer, VolumeRef};
+use model::volumes::transfers::{Progress, Step, Transfer, VolumeRef};
 use security::Caller;
 use security::access::{AccessRecord, Action, Object, Path, Rights};
 use serde_json::json;
@@ -33,7 +33,7 @@ fn service(api: &Api) -> Transfers {
 fn refusal(error: TransferError) -> ErrorResponse {
     let status = match error {
         TransferError::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
-        TransferError::TooOld | TransferError::Refused(_) => StatusCode::CONFLICT,
+        TransferError::Refused(_) => StatusCode::CONFLICT,
     };
     ErrorResponse::new(status, &error.to_string())
 }
@@ -270,19 +270,6 @@ pub(super) async fn cancel(api: &Api, id: String, caller: Caller) -> HttpResult 
     audit_plan(&plan);
     require_plan(api, &caller, &plan)?;
     record(api, BackupChange::Cancel { operation: id, author: caller.name }).await
-}
-
-/// Completes a move or restore for older clients, which run the other steps themselves.
-pub(super) async fn replace(api: &Api, replacements: Vec<Replacement>, caller: Caller) -> HttpResult {
-    audit::set_target(replacements.iter().map(|replacement| format!("replace {}", replacement.path)));
-    audit::add_paths(replacements.iter().map(|replacement| Path::of(&replacement.path)));
-    let response =
-        operator::operate(api, OperatorAction::ReplaceVolumes(replacements.clone()), caller).await?;
-    for replacement in &replacements {
-        service(api).mark_successor(replacement).await;
-        service(api).retire(Some(replacement.path.as_str())).await;
-    }
-    Ok(response)
 }
 
 pub(super) async fn seal(api: &Api, volume: VolumeRef, caller: Caller) -> HttpResult {

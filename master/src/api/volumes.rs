@@ -8,7 +8,7 @@ use http::{Method, StatusCode};
 use model::Moment;
 use model::volumes::backups::{Schedule, ShareLimit};
 use model::volumes::operations::{Operation, OperationStatus, Plan};
-use model::volumes::transfers::{Replacement, Transfer, VolumeRef};
+use model::volumes::transfers::{Transfer, VolumeRef};
 use model::volumes::{ListedVolume, VolumeList, VolumeRecord};
 use security::Caller;
 use security::access::{AccessRecord, Action, Object, PATH_LABEL};
@@ -30,7 +30,6 @@ const REPORT_TIME: Duration = Duration::from_secs(15);
 enum Change {
     Forget(ForgottenVolume),
     Transfer(Box<Transfer>),
-    Replace(Vec<Replacement>),
     Seal(VolumeRef),
     Target(Option<transfers::NewTarget>),
     Schedule {
@@ -87,7 +86,6 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
             operator::operate(api, OperatorAction::ForgetVolume(forget.into()), caller).await
         }
         Change::Transfer(transfer) => Box::pin(transfers::transfer(api, *transfer, caller)).await,
-        Change::Replace(replacements) => Box::pin(transfers::replace(api, replacements, caller)).await,
         Change::Seal(volume) => Box::pin(transfers::seal(api, volume, caller)).await,
         Change::Target(target) => Box::pin(transfers::set_target(api, target, caller)).await,
         Change::Schedule { path, schedule } => {

@@ -29,7 +29,7 @@ impl State {
         let agent = self.agents.get(id).ok_or("the agent is not registered")?;
         if !agent.is_active() {
             return Err(self.maintenance_obstacle(id).unwrap_or("the agent is not connected").into());
-        } else if let Some(problem) = agent.whitelist_problem() {
+        } else if let Some(problem) = agent.level_problem().or_else(|| agent.whitelist_problem()) {
             return Err(problem.text.into());
         } else if agent.silent_since.is_some() {
             return Err("the agent doesn't answer".into());

@@ -6,6 +6,7 @@ use std::time::Duration;
 use model::problems::{Problem, ProblemKind, Subject};
 use model::{AgentId, Role};
 use security::access::Path;
+use wire::link;
 
 use super::ids::LinkId;
 use super::state::State;
@@ -26,7 +27,11 @@ pub(super) fn of_agents(state: &State) -> Vec<Problem> {
     // A whitelist is meant to exclude some agents, but hardly all.
     let excludes_all = state.agents.values().all(|agent| agent.unlisted_since.is_some());
     let registered = state.agents.values().filter_map(|agent| {
-        let problem = if excludes_all { agent.obstacle() } else { agent.problem() }?;
+        let problem = if excludes_all {
+            agent.problem().or_else(|| agent.whitelist_problem())
+        } else {
+            agent.problem()
+        }?;
         let id = &agent.facts.id;
         let host = &agent.facts.info.hostname;
         if agent.link.is_none() || agent.silent_since.is_some() {
@@ -50,6 +55,27 @@ pub(super) fn of_agents(state: &State) -> Vec<Problem> {
     let lost = state.agents.unreachable().iter();
     let lost = lost.map(|(id, lost)| agent_down(state, id, &lost.hostname, &AgentProblem::lost(lost.since)));
     registered.chain(recovered).chain(lost).take(MAX_PROBLEMS).collect()
+}
+
+/// Agents whose protocol level doesn't mix with the master's.
+pub(super) fn of_levels(state: &State) -> Vec<Problem> {
+    let incompatible = state.agents.values().filter_map(|agent| {
+        let cause = format!(
+            "{}, so it gets no new tasks, and logs and shells don't reach it",
+            agent.level_problem()?.text
+        );
+        let remedy = if agent.facts.level < link::LEVEL {
+            "upgrade tepui on that host; its tasks keep running"
+        } else {
+            "upgrade the servers, one release at a time"
+        };
+        let subject = Subject::new("agent", &agent.facts.info.hostname);
+        Some(
+            Problem::critical(ProblemKind::AgentIncompatible, subject, cause, remedy)
+                .on_agent(&agent.facts.id),
+        )
+    });
+    incompatible.take(MAX_PROBLEMS).collect()
 }
 
 /// The problem of an agent that is down. Its cause also mentions a successor at the same address, and named volumes.

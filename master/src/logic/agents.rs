@@ -282,10 +282,10 @@ pub(super) fn add_registered_agent(
     state.allocator.request_round();
 }
 
-/// Updates an agent's description. If its total changed, its offers are rescinded.
+/// Updates an agent's description. If its total or its level changed, its offers are rescinded.
 pub(super) fn refresh(state: &mut State, agent: &AgentId, registration: &AgentRegistration) {
     let Some(row) = state.agents.get(agent) else { return };
-    if row.total != registration.total {
+    if row.total != registration.total || row.facts.level != registration.level {
         offers::rescind_of_agent(state, agent);
         state.changed_agents.insert(agent.clone());
     }
@@ -307,6 +307,7 @@ pub(super) fn send_registered(state: &mut State, agent: &AgentId) {
         master_id: settings.master.to_string(),
         ping_timeout_seconds: timeout.as_secs_f64(),
         protocol: link::PROTOCOL_VERSION,
+        level: link::LEVEL,
         kept_roots: Some(super::kept_roots::take_list(state, agent)),
     };
     state.send_to_agent(agent, message);
@@ -409,9 +410,7 @@ fn facts(registration: &AgentRegistration, agent: &AgentId) -> AgentFacts {
         version: registration.version.clone(),
         release: registration.release.clone(),
         capabilities: registration.capabilities.clone(),
-        runs_executors: registration.runs_executors,
-        enforces_policies: registration.enforces_policies,
-        pulls_from_servers: registration.pulls_from_servers,
+        level: registration.level,
     }
 }
 

@@ -194,9 +194,6 @@ pub(super) fn operator(state: &mut State, call: OperatorCall<'_>, action: Operat
         OperatorAction::Maintenance(action) => maintenance::on_call(state, call, action),
         OperatorAction::Stack(request) => super::stacks::on_call(state, call, *request),
         OperatorAction::Claims(action) => super::claims::on_call(state, call, *action),
-        OperatorAction::ReplaceVolumes(replacements) => {
-            super::volumes::replace(state, call.id, &replacements);
-        }
         OperatorAction::Backups(change) => super::volumes::backups::on_call(state, call, *change),
         OperatorAction::ForgetVolume(volume) => super::volumes::forget(state, call.id, &volume),
         OperatorAction::Secret(change) => super::secrets::on_call(state, call, change),

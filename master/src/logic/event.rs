@@ -74,8 +74,8 @@ pub enum Event {
     TeamDiskUsage { link: LinkId, usage: Box<wire::link::TeamDiskUsage> },
     /// An agent reports the progress or the result of a pull.
     ImageStatus { link: LinkId, status: Box<wire::link::ImageStatus> },
-    /// An agent lists its named volumes, or an older one was asked for them.
-    VolumesHeld { link: LinkId, report: Box<wire::link::HeldVolumes>, is_polled: bool },
+    /// An agent lists its named volumes.
+    VolumesHeld { link: LinkId, report: Box<wire::link::HeldVolumes> },
     /// An agent lists its images.
     ImagesHeld { link: LinkId, images: super::HeldImages },
     /// An agent takes part in peer-to-peer image distribution.
@@ -279,7 +279,6 @@ pub enum OperatorAction {
     /// Create or remove an overlay network.
     Network(NetworkAction),
     ForgetVolume(Box<super::ForgottenVolume>),
-    ReplaceVolumes(Vec<model::volumes::transfers::Replacement>),
     Backups(Box<super::BackupChange>),
     /// Set or delete a secret.
     Secret(SecretChange),

@@ -102,20 +102,18 @@ pub(super) fn on_message(
 /// tasks have no executor that reads messages.
 pub(super) fn message(state: &mut State, key: &ExecutorKey, data: Vec<u8>) {
     let agent = &key.agent;
-    let Some(row) = state.agents.get(agent).filter(|row| row.link.is_some()) else {
+    if !state.agents.is_connected(agent) {
         tracing::warn!(agent_id = %agent, "MESSAGE for an executor on an agent that is not connected; dropped");
         return state.counters.increment(CounterName::InvalidFrameworkToExecutor);
-    };
-    let runs_executors = row.facts.runs_executors;
-    state.counters.increment(CounterName::ValidFrameworkToExecutor);
-    if runs_executors {
-        let message = link::ExecutorMessage {
-            framework_id: key.framework.to_string(),
-            executor_id: key.id.to_string(),
-            data: data.into(),
-        };
-        state.send_to_agent(agent, Body::ExecutorMessage(message));
     }
+
+    state.counters.increment(CounterName::ValidFrameworkToExecutor);
+    let message = link::ExecutorMessage {
+        framework_id: key.framework.to_string(),
+        executor_id: key.id.to_string(),
+        data: data.into(),
+    };
+    state.send_to_agent(agent, Body::ExecutorMessage(message));
 }
 
 /// Executes SHUTDOWN. The executor of a command task has the task's id, so this kills the task.

@@ -129,7 +129,7 @@ impl<'a> ReportedEnds<'a> {
         ReportedEnds(ends)
     }
 
-    /// Finds how this launch of a task terminated. Task ids are reused, so launches of older agents, which have no ids,
+    /// Finds how this launch of a task terminated. Task ids are reused, so launches without an id, from agents of level 0,
     /// are identified by the UUIDs of their statuses.
     pub(super) fn of_launch(&self, key: &TaskKey, task: &Task) -> Option<StatusUpdate> {
         let is_uuid_of_task = |uuid: &Bytes| uuids(&task.statuses).any(|other| other == uuid);

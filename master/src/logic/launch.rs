@@ -13,7 +13,7 @@ use wire::v1::task_status::Reason;
 
 use super::accept::fail_task;
 use super::claims;
-use super::ids::{LaunchId, launch_field};
+use super::ids::LaunchId;
 use super::permissions::check_launch;
 use super::policies::{self, Workload};
 use super::replicas::{self, ReplicaLaunch};
@@ -65,7 +65,6 @@ pub(super) fn task(state: &mut State, framework: &FrameworkId, offer: &mut Offer
     };
 
     let row = row.clone();
-    let has_launch_ids = agent.facts.runs_executors;
     demands.iter().for_each(|demand| volumes::bind(state, &offer.agent, demand, &mut info));
     volumes::on_launched(state, &row, offer, std::slice::from_ref(&info), &demands);
     match &replica {
@@ -79,8 +78,8 @@ pub(super) fn task(state: &mut State, framework: &FrameworkId, offer: &mut Offer
         return into_executor(state, &row, offer, launch);
     }
 
-    // A task without an executor is sent by itself. An older agent chooses the launch id on its own.
-    let launch = has_launch_ids.then(|| LaunchId::random(&mut state.generators.uuids));
+    // A task without an executor is sent by itself.
+    let launch = LaunchId::random(&mut state.generators.uuids);
     take(offer, &resources);
     complete(&mut info, &resources);
     let task = new_task(&row, &info, launch, resources);
@@ -88,7 +87,7 @@ pub(super) fn task(state: &mut State, framework: &FrameworkId, offer: &mut Offer
     let message = link::RunTask {
         framework: Some((*row.info).clone()),
         task: Some(info),
-        launch_id: launch_field(launch),
+        launch_id: launch.to_string(),
     };
     state.send_to_agent(&task.row.agent, message);
     let key = task.row.key();
@@ -202,18 +201,12 @@ fn authorize(workload: &Workload<'_>) -> Result<(), String> {
     workload.tasks.iter().try_for_each(|task| super::services::check_launch(workload.context, task))
 }
 
-/// Checks images from the cluster's own registry: the task's path may use them, and the agent can pull them.
+/// Checks images from the cluster's own registry: the task's path must be allowed to use them.
 fn check_images(workload: &Workload<'_>) -> Result<(), String> {
     let executor_container = workload.executor.and_then(|executor| executor.container.as_ref());
     for task in workload.tasks {
         for image in task.container.iter().chain(executor_container).flat_map(cluster_images::used_by) {
             cluster_images::check_use(image, workload.context.path_of(task).as_str())?;
-            if !workload.context.agent.pulls_from_servers {
-                let host = &workload.context.agent.info.hostname;
-                return Err(format!(
-                    "agent {host} is older than its master and can't pull from the servers; upgrade it"
-                ));
-            }
         }
     }
     Ok(())
@@ -249,7 +242,7 @@ fn into_executor(state: &mut State, framework: &Framework, offer: &mut Offer, la
         take(offer, &resources);
         complete(&mut task, &resources);
         task.executor = Some(info.clone());
-        rows.push(new_task(framework, &task, Some(launch), resources));
+        rows.push(new_task(framework, &task, launch, resources));
         launch_ids.push(launch.to_string());
         infos.push(task);
     }
@@ -304,12 +297,7 @@ struct NewTask {
 }
 
 /// Builds the master's row of a launched task, with its secrets redacted.
-fn new_task(
-    framework: &Framework,
-    info: &v1::TaskInfo,
-    launch: Option<LaunchId>,
-    resources: Resources,
-) -> NewTask {
+fn new_task(framework: &Framework, info: &v1::TaskInfo, launch: LaunchId, resources: Resources) -> NewTask {
     let executor = info.executor.as_ref();
     let commands = [info.command.as_ref(), executor.and_then(|executor| executor.command.as_ref())];
     let user = commands.into_iter().flatten().find_map(|command| command.user.as_deref());
@@ -330,7 +318,7 @@ fn new_task(
     model::secrets::redact_task(&mut message);
 
     let is_withheld = super::endpoints::has_readiness_gate(&message);
-    let launch = LaunchKey { task: TaskKey::new(&framework.id, &info.task_id), id: launch };
+    let launch = LaunchKey { task: TaskKey::new(&framework.id, &info.task_id), id: Some(launch) };
     let row = Task::new(launch, AgentId::from(&info.agent_id), message.into(), resources);
     NewTask { row: Task { is_withheld, ..row }, names_user: user.is_some() }
 }

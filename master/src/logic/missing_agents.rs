@@ -148,7 +148,7 @@ mod tests {
         let report = Box::new(AgentReport::new(registration));
         [
             Event::AgentReregisters { link, agent: id(number), report },
-            Event::VolumesHeld { link, report: Box::default(), is_polled: false },
+            Event::VolumesHeld { link, report: Box::default() },
         ]
     }
 

@@ -210,9 +210,7 @@ impl State {
             Event::NetworkNeeds { link, needs } => networks::on_needs(self, link, *needs),
             Event::TeamDiskUsage { link, usage } => team_disk::on_usage(self, link, *usage),
             Event::ImageStatus { link, status } => self.pulls.on_status(link, *status),
-            Event::VolumesHeld { link, report, is_polled } => {
-                volumes::on_report(self, link, &report, is_polled);
-            }
+            Event::VolumesHeld { link, report } => volumes::on_report(self, link, &report),
             Event::ImagesHeld { link, images } => images::on_held(self, link, images),
             Event::ClusterServers(servers) => networks::isolation::on_servers(self, *servers),
             Event::WhitelistChanged(whitelist) => whitelist::on_changed(self, whitelist),

@@ -189,10 +189,6 @@ pub(super) fn check_operator(state: &State, caller: &Caller, action: &OperatorAc
         }
         // `claims/calls.rs` checks each path.
         OperatorAction::Claims(_) => require_in_cluster(Action::ViewCluster),
-        OperatorAction::ReplaceVolumes(replacements) => replacements.iter().try_for_each(|replacement| {
-            let directory = replacement.path.rsplit_once('/').unwrap_or_default().0;
-            rights.require(Action::DestroyVolume, &Object::at(Path::of(directory)))
-        }),
         OperatorAction::Backups(change) => match &**change {
             // A schedule's retention deletes backups, so changing it needs the permission to destroy volumes.
             super::BackupChange::Schedule(path, _) => {

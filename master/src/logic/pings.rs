@@ -74,7 +74,7 @@ pub(super) fn on_ping_timeout(state: &mut State, agent: &AgentId, generation: u6
     pings.missed = if pings.unanswered { pings.missed + 1 } else { 0 };
     let missed = pings.missed;
     if missed > 0 && state.agents.is_connected(agent) {
-        // Agents of earlier versions send no heartbeats, so a missed ping is the first sign of a problem.
+        // Missing heartbeats usually reveal this earlier.
         problems::set_silent_since(
             state,
             agent,

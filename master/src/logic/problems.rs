@@ -142,13 +142,11 @@ mod tests {
                 address: "10.0.0.1:5051".to_owned(),
                 is_located: false,
                 capabilities: Vec::new(),
-                runs_executors: true,
-                enforces_policies: true,
-                pulls_from_servers: true,
+                level: wire::link::LEVEL,
                 release: String::new(),
                 incarnation: "i".to_owned(),
                 proof: Default::default(),
-                problem: Unreadiness::from_link(problem.map(str::to_owned), None),
+                problem: problem.map(Unreadiness::new),
             };
             cluster.give(Event::AgentRegisters { link: LinkId(1), registration: Box::new(registration) });
             cluster
@@ -175,10 +173,7 @@ mod tests {
         }
 
         fn pong(&mut self, problem: Option<&str>) -> (usize, usize) {
-            self.give(Event::Pong {
-                link: LinkId(1),
-                problem: Unreadiness::from_link(problem.map(str::to_owned), None),
-            })
+            self.give(Event::Pong { link: LinkId(1), problem: problem.map(Unreadiness::new) })
         }
 
         fn tick(&mut self) -> (usize, usize) {
@@ -255,7 +250,7 @@ mod tests {
         assert_eq!(cluster.problem().as_deref(), Some("no answer since 1970-01-01T00:00:01Z"));
         assert_eq!(cluster.give(Event::LinkSilence { link: LinkId(1), since: None }), (1, 0));
         assert_eq!(cluster.problem(), None);
-        // Agents of earlier versions send no heartbeats, so a missed ping counts.
+        // A missed ping counts too.
         cluster.tick();
         assert_eq!(cluster.problem().as_deref(), Some("no answer since 1970-01-01T00:00:01Z"));
         cluster.pong(None);

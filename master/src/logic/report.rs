@@ -16,7 +16,7 @@ use super::tables::{LaunchKey, TaskKey};
 pub struct AgentRegistration {
     /// SemVer version of the agent.
     pub version: String,
-    /// Version of tepui for display; empty from older agents.
+    /// Version of tepui for display; empty at level 0.
     pub release: String,
     /// The agent's info as sent. Its `id` is ignored, because the id is passed separately.
     pub info: v1::AgentInfo,
@@ -28,11 +28,8 @@ pub struct AgentRegistration {
     /// change.
     pub is_located: bool,
     pub capabilities: Vec<String>,
-    /// Whether the agent's version supports executors of frameworks, and launch ids.
-    pub runs_executors: bool,
-    pub enforces_policies: bool,
-    /// Whether it can pull images from the servers.
-    pub pulls_from_servers: bool,
+    /// Its [protocol level](wire::link::LEVEL).
+    pub level: u32,
     /// Id of the agent process. It stays the same when the process repeats its registration.
     pub incarnation: String,
     /// Verified principal and certificate of the agent.
@@ -76,7 +73,7 @@ impl AgentReport {
 #[derive(Clone, Debug)]
 pub struct ReportedTask {
     pub key: TaskKey,
-    /// Id of the task's launch; none if the agent's version doesn't support launch ids.
+    /// Id of the task's launch; an agent of level 0 may report none.
     pub launch: Option<LaunchId>,
     /// Name, labels, container and so on: everything that has no field of its own here.
     pub info: Arc<v1::Task>,

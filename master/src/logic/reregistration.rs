@@ -181,7 +181,7 @@ fn add_reported_tasks(
 /// Sorts the tasks so that of several launches of a task id the newest comes first. The task id belongs to that one: of
 /// the older ones, only the acknowledgement of their terminal update was lost.
 fn put_newest_first(tasks: &mut [ReportedTask]) {
-    // Older agents report each task id once, or again with its terminal state.
+    // Agents of level 0 report each task id once, or again with its terminal state.
     if tasks.len() > 1 && tasks.iter().all(|task| task.launch.is_some()) {
         tasks.sort_by(|a, b| {
             let newest_first = b.first_status_time().total_cmp(&a.first_status_time());
@@ -401,7 +401,7 @@ fn complete_missing_tasks(
     for key in state.tasks.keys_on(agent) {
         let Some(task) = state.tasks.get(&key) else { continue };
         let is_reported_with = |id| reported_launches.contains(&LaunchKey { task: key.clone(), id });
-        // Older agents report no launch ids.
+        // Agents of level 0 report no launch ids.
         if is_reported_with(task.launch) || is_reported_with(None) {
             continue;
         }

@@ -2,16 +2,12 @@
 //!
 //! The definitions of an open stack don't show its networks, so the record says what `tepui apply` has found.
 
-use std::collections::BTreeSet;
-
 use model::problems::{Problem, ProblemKind, Subject};
-use model::services::{STACK_LABEL, label};
-use model::stack_networks::NETWORKS_LABEL;
 use model::stacks::{Separation, StackRecord};
 
 use super::state::State;
 
-/// Most entries of each source.
+/// Most entries.
 const MAX_PROBLEMS: usize = 100;
 
 /// Advice for the stacks that are open, or may be.
@@ -57,42 +53,6 @@ fn advise(record: &StackRecord, now: f64) -> Option<Problem> {
         Problem::advice(ProblemKind::StackNotSeparated, Subject::new("stack", name), cause, remedy)
             .owned_by(name),
     )
-}
-
-/// The stacks that need separation, and have tasks on agents that are too old for it. Newer agents report their own failures.
-pub(super) fn of_old_agents(state: &State) -> Vec<Problem> {
-    let is_separated = |record: &StackRecord| {
-        matches!(record.settings.separation, Some(Separation::Complete | Separation::Partial))
-    };
-    if !state.stacks.values().any(|record| is_separated(record)) {
-        return Vec::new();
-    }
-
-    let mut found = BTreeSet::new();
-    for agent in state.agents.values() {
-        let id = &agent.facts.id;
-        if state.networks.needs.get(id).is_none_or(|needs| needs.knows_stack_networks()) {
-            continue;
-        }
-        for task in state.tasks.on(id).filter(|task| !task.latest_state.is_terminal()) {
-            let labels = task.info.labels.as_ref();
-            if label(labels, NETWORKS_LABEL).is_some()
-                && let Some(stack) = label(labels, STACK_LABEL)
-                && state.stacks.get(stack).is_some_and(|record| is_separated(record))
-            {
-                found.insert((stack, &agent.facts.info.hostname));
-            }
-        }
-    }
-
-    let problem = |(stack, host): (&str, &String)| {
-        let cause = "its networks don't separate the containers on an agent of an earlier version";
-        let remedy = format!("upgrade that agent, and then run `tepui compose -p {stack} restart`");
-        Problem::warning(ProblemKind::SeparationMissing, Subject::new("stack", stack), cause, remedy)
-            .owned_by(stack)
-            .seen_on(host)
-    };
-    found.into_iter().take(MAX_PROBLEMS).map(problem).collect()
 }
 
 #[cfg(test)]

@@ -65,9 +65,7 @@ pub fn event(link: LinkId, body: Option<Body>) -> Result<Option<Event>, InvalidI
             status.source = registration::shorten(status.source);
             Event::ImageStatus { link, status: status.into() }
         }
-        Some(Body::HeldVolumes(held)) => {
-            Event::VolumesHeld { link, report: valid_volumes(held), is_polled: false }
-        }
+        Some(Body::HeldVolumes(held)) => Event::VolumesHeld { link, report: valid_volumes(held) },
         Some(Body::HeldImages(held)) => Event::ImagesHeld { link, images: HeldImages::new(&held.names) },
         Some(Body::ToTracker(message)) => {
             let message =
@@ -80,7 +78,7 @@ pub fn event(link: LinkId, body: Option<Body>) -> Result<Option<Event>, InvalidI
 }
 
 /// An agent's list of named volumes without the invalid ones.
-pub(super) fn valid_volumes(mut held: link::HeldVolumes) -> Box<link::HeldVolumes> {
+fn valid_volumes(mut held: link::HeldVolumes) -> Box<link::HeldVolumes> {
     held.volumes.truncate(MAX_VOLUMES);
     held.persistent_marks.truncate(MAX_VOLUMES);
     held.volumes.retain(|volume| {

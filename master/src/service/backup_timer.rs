@@ -36,7 +36,7 @@ struct Surveys {
 }
 
 impl Surveys {
-    /// The step to take now, if one is due. A line whose first scan was left to an older agent gets another one.
+    /// The step to take now, if one is due. A line that its first scan has not settled gets another one.
     fn next_step(&mut self, target: &ClusterTarget) -> Option<Step> {
         let is_busy = target.last_volume_backup != self.last_volume_backup;
         if self.last.elapsed() < if is_busy { SHORT_SURVEY_INTERVAL } else { SURVEY_INTERVAL } {
@@ -86,7 +86,7 @@ pub(super) async fn run(transfers: Transfers, target: watch::Sender<Option<Clust
         let now = unix_secs(clock::now().wall);
         let current = cluster_target(&view, now);
 
-        // Agents take turns, so that one that fails or is too old holds nothing up.
+        // Agents take turns, so that one that fails holds nothing up.
         let mut next_agent = || {
             let up = agents_up(&view);
             round += 1;

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use coordination::{LeaderTerm, Leadership};
 use model::{AgentId, Moment};
-use security::access::{AccessRecord, Action, Object, Subject, TokenScope};
+use security::access::AccessRecord;
 use serving::audit::AuditLog;
 use serving::clock::{self, thread_cpu_time};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -361,17 +361,12 @@ impl EventLoop {
             return Err(TunnelError::Unknown);
         }
         let link = state.agents.link_of(agent).ok_or(TunnelError::Away)?;
-        let connection = self.links.get(&link).ok_or(TunnelError::Away)?;
-        if !connection.features.has_tunnels {
-            return Err(TunnelError::Older);
+        if !self.links.contains_key(&link) {
+            return Err(TunnelError::Away);
+        } else if state.agents.get(agent).is_some_and(|row| !row.facts.is_compatible()) {
+            return Err(TunnelError::Incompatible);
         }
-        if !connection.features.has_grants {
-            let name = Some(request.principal.clone()).filter(|name| !name.is_empty());
-            let subject = Subject { name, claimed: None, scope: TokenScope::decode(&request.token_scope) };
-            if !state.policy.may(&subject, Action::ManageServers, &Object::cluster()) {
-                return Err(TunnelError::Unchecked);
-            }
-        }
+
         self.send_to_agent(link, request.into());
         Ok(())
     }
@@ -435,8 +430,7 @@ impl EventLoop {
     }
 
     fn send_grants(&mut self, link: LinkId) {
-        let is_wanted = self.links.get(&link).is_some_and(|agent| agent.features.has_grants);
-        if is_wanted && let Some((_, message)) = &self.grants {
+        if let Some((_, message)) = &self.grants {
             self.send_to_agent(link, from_master::Body::Grants(message.clone()));
         }
     }

@@ -93,16 +93,10 @@ pub struct AgentConnection {
 /// The features that an agent announces when it opens its link.
 #[derive(Clone, Copy, Debug)]
 pub struct LinkFeatures {
-    /// Whether the agent supports tunnels.
-    pub has_tunnels: bool,
-    /// Whether the agent checks permissions.
-    pub has_grants: bool,
     /// Whether the agent can exchange images with others.
     pub shares_images: bool,
-    /// Whether the agent pulls images ahead of tasks, and lists those that it has.
+    /// Whether the agent pulls images ahead of tasks, resolves their names, and lists those that it has.
     pub pulls_images: bool,
-    /// Whether the agent resolves image names without pulling.
-    pub resolves_images: bool,
 }
 
 impl<T> PeerConnection<T> {

@@ -23,6 +23,7 @@ use serving::server::{ConnectionHandle, RequestBody};
 use tokio::sync::{Semaphore, oneshot, watch};
 use tonic::Status;
 use tonic::codec::{Codec as _, EncodeBody};
+use wire::level_1;
 use wire::link::{self, FromAgent, FromMaster, LinkCodec, from_agent};
 
 use super::agent_messages;
@@ -90,8 +91,9 @@ impl LinkServer {
         let mut response = Response::new(Body::new(body));
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-        headers.insert(link::HEARTBEATS, HeaderValue::from_static("1"));
-        headers.insert(link::VOLUMES, HeaderValue::from_static("1"));
+        for key in level_1::MASTER_KEYS {
+            headers.insert(key, HeaderValue::from_static("1"));
+        }
         response
     }
 
@@ -210,9 +212,9 @@ impl Stream for MessagesToAgent {
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         match self.get_mut() {
-            MessagesToAgent::Loop { drain, .. } => {
-                Poll::Ready(ready!(Pin::new(drain).poll_next(cx)).map(|message| Ok(*message)))
-            }
+            MessagesToAgent::Loop { drain, .. } => Poll::Ready(
+                ready!(Pin::new(drain).poll_next(cx)).map(|message| Ok(level_1::with_master_flags(*message))),
+            ),
             MessagesToAgent::Refusal(refusal) => Poll::Ready(refusal.take().map(|refusal| Ok(*refusal))),
         }
     }
@@ -236,8 +238,7 @@ impl LinkServer {
 
         leader_readiness::wait(&self.about, &self.leading, &self.leader).await;
         let epoch = self.handle.epoch().ok_or_else(|| self.not_leading())?;
-        let features = link_features(request.headers());
-        let has_heartbeats = request.headers().contains_key(link::HEARTBEATS);
+        let mut features = link_features(request.headers());
         let credentials = match request.headers().get(AUTHORIZATION) {
             Some(header) if proof.identity.principal.is_some() => header.to_str().ok().map(str::to_owned),
             _ => None,
@@ -279,6 +280,9 @@ impl LinkServer {
                 !is_open && is_for_host(certificate, registration).await;
         }
 
+        // A pull is new work.
+        features.pulls_images &= link::mixes_with(registration.level);
+
         let proof = registration.proof.clone();
         // The `LinkWatch` keeps the link only as long as this token lives, which the response stream owns.
         let _watched = Arc::new(());
@@ -297,8 +301,8 @@ impl LinkServer {
             .await
             .map_err(|_| self.not_leading())?;
         let (_open, closed) = oneshot::channel();
-        let messages = AgentMessages { link, incoming: Box::new(incoming), closed };
-        background::spawn(read(self.handle.clone(), messages, has_heartbeats));
+        let messages = AgentMessages { link, incoming: Box::new(incoming), closed, has_heartbeats: false };
+        background::spawn(read(self.handle.clone(), messages));
 
         // Waits for the first message of the event loop, so that it is sent together with the response in one write. If
         // it takes longer, the response is sent alone, and the agent knows that it is connected.
@@ -326,10 +330,7 @@ async fn is_for_host(certificate: &Certificate, registration: &AgentRegistration
 /// The features that an agent announces in the headers of its request.
 fn link_features(headers: &HeaderMap) -> LinkFeatures {
     LinkFeatures {
-        has_tunnels: headers.contains_key(link::TUNNELS),
-        resolves_images: headers.contains_key(link::IMAGE_DIGESTS),
         pulls_images: headers.contains_key(link::IMAGE_PULLS),
-        has_grants: headers.contains_key(link::GRANTS),
         shares_images: headers.contains_key(link::IMAGE_SHARING),
     }
 }
@@ -388,6 +389,8 @@ struct AgentMessages {
     incoming: Box<LinkReader<RequestBody>>,
     /// Ready when the response stream is closed.
     closed: oneshot::Receiver<()>,
+    /// Set by the first heartbeat. An agent of level 0 may send none.
+    has_heartbeats: bool,
 }
 
 enum Received {
@@ -401,12 +404,12 @@ enum Received {
 
 /// Reads a link until one of its streams closes, and reports that. There is one such task per agent, so its future must
 /// be small: messages become events before the task waits, and its arguments are small.
-async fn read(handle: Arc<Handle>, mut messages: AgentMessages, has_heartbeats: bool) {
+async fn read(handle: Arc<Handle>, mut messages: AgentMessages) {
     let link = messages.link;
     let mut is_silent = false;
     loop {
         let was_silent = std::mem::take(&mut is_silent);
-        let event = match messages.receive(has_heartbeats && !was_silent).await {
+        let event = match messages.receive(messages.has_heartbeats && !was_silent).await {
             Received::Event(event) => Some(event),
             Received::Heartbeat => None,
             Received::Silence => {
@@ -463,6 +466,7 @@ impl AgentMessages {
             };
 
             if let Some(from_agent::Body::Heartbeat(heartbeat)) = &body {
+                self.has_heartbeats = true;
                 let report = agent_messages::host_problems(link, heartbeat);
                 return Poll::Ready(report.map_or(Received::Heartbeat, Received::Event));
             }
@@ -486,7 +490,7 @@ impl AgentMessages {
 
 #[cfg(test)]
 mod tests {
-    fn size<A, B, C, F>(_: impl Fn(A, B, C) -> F) -> usize {
+    fn size<A, B, F>(_: impl Fn(A, B) -> F) -> usize {
         size_of::<F>()
     }
 

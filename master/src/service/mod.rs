@@ -12,7 +12,6 @@ mod link_reader;
 mod link_watch;
 mod links;
 pub mod mesos_masters;
-mod older_volumes;
 mod operations;
 mod operator_stream;
 mod outbox;
@@ -140,7 +139,6 @@ pub fn start(
         if let Some(file) = &config.whitelist {
             loops.start("whitelist reload", whitelist_watch::run(file.clone(), handle.clone()));
         }
-        loops.start("volume survey", older_volumes::run(handle.clone(), api.tunnels.clone()));
 
         let (stop, stopped) = oneshot::channel();
         let service_metrics = handle.service_metrics().clone();

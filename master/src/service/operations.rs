@@ -163,9 +163,13 @@ impl Driver {
         loop {
             match self.attempt(work).await {
                 Ok(result) => return result,
+                Err(
+                    error @ (TransferError::Refused(_)
+                    | TransferError::Unavailable(TunnelError::Incompatible)),
+                ) => {
+                    return StepResult::Failed(error.summary());
+                }
                 Err(TransferError::Unavailable(_)) => sleep(CHECK_INTERVAL).await,
-                Err(TransferError::TooOld) => return StepResult::TooOld,
-                Err(error @ TransferError::Refused(_)) => return StepResult::Failed(error.summary()),
             }
         }
     }
@@ -229,8 +233,7 @@ impl Driver {
     /// Whether an entry of the agent's trash has been restored into its volume.
     async fn is_restored(&self, agent: &str, entry: &str) -> Result<bool> {
         let Transfers { handle, tunnels } = &self.transfers;
-        let pages = Box::pin(tunnels.fetch(handle, AgentId::from(agent), &["/trash"])).await?;
-        let page = pages.into_iter().flatten().next().ok_or(TransferError::TooOld)?;
+        let page = Box::pin(tunnels.get(handle, AgentId::from(agent), "/trash")).await?;
         let trash: Trash = serde_json::from_slice(&page).map_err(refused)?;
         Ok(trash.volumes.iter().any(|volume| volume.id == entry && volume.is_restored))
     }
@@ -253,19 +256,11 @@ impl Driver {
     /// Copies chunks from one job to another, starting at the receiver's offset. If either job has started over, the sender
     /// refuses that offset.
     async fn pipe(&self, from: &AgentJob, to: &AgentJob, extent: Extent) -> Result<StepResult> {
-        let (send, receive) =
-            if extent == Extent::Whole { (Step::Export, Step::Import) } else { (Step::Send, Step::Receive) };
-        let receiver = self.poll(to, &receive).await?;
+        let receiver = self.poll(to, &Step::Receive).await?;
         if let Some(result) = result_of(&receiver) {
             return Ok(result);
         }
-        let sender = match self.poll(from, &send).await {
-            Err(TransferError::TooOld) => {
-                self.poll(to, &Step::Cancel).await?;
-                return Err(TransferError::TooOld);
-            }
-            sender => sender?,
-        };
+        let sender = self.poll(from, &Step::Send).await?;
 
         let mut total = sender.total;
         let mut offset = receiver.bytes;
@@ -273,7 +268,7 @@ impl Driver {
             let Some(data) = self.chunk("read", from, &sender.run, offset, Bytes::new()).await? else {
                 // No data is ready. The copy ahead is over once the receiver reports that, or has finished.
                 if extent == Extent::Ahead {
-                    let receiver = self.poll(to, &receive).await?;
+                    let receiver = self.poll(to, &Step::Receive).await?;
                     if receiver.is_ahead || receiver.outcome.is_some() {
                         return Ok(result_of(&receiver).unwrap_or_else(done));
                     }
@@ -284,12 +279,12 @@ impl Driver {
             while self.chunk("write", to, &receiver.run, offset, data.clone()).await?.is_none() {}
             // An empty chunk marks the end of the stream.
             if data.is_empty() {
-                return self.complete(to, &receive).await;
+                return self.complete(to, &Step::Receive).await;
             }
 
             // The sender has measured the volume by now.
             if total == 0 {
-                total = self.poll(from, &send).await?.total.max(1);
+                total = self.poll(from, &Step::Send).await?.total.max(1);
             }
             offset += data.len() as u64;
             self.show(offset, total);

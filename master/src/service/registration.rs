@@ -119,9 +119,8 @@ fn reregister(message: Reregister, tasks: &[&[u8]]) -> Result<RegistrationMessag
         protocol: message.protocol,
         problem: message.problem,
         is_disk_full: message.is_disk_full,
-        runs_executors: message.runs_executors,
-        enforces_policies: message.enforces_policies,
-        pulls_from_servers: message.pulls_from_servers,
+        level: message.level,
+        ..Register::default()
     })?;
 
     let launches = launch_ids(message.launch_ids);
@@ -144,7 +143,7 @@ fn reregister(message: Reregister, tasks: &[&[u8]]) -> Result<RegistrationMessag
     Ok(RegistrationMessage { agent: Some(id), report: report.into(), epoch: message.epoch })
 }
 
-/// Parses the launch ids of a list of tasks. Agents of older versions send none.
+/// Parses the launch ids of a list of tasks. Agents of level 0 may send none.
 fn launch_ids(texts: Vec<String>) -> impl Iterator<Item = Option<LaunchId>> {
     texts.into_iter().map(|text| LaunchId::parse(&text)).chain(repeat(None))
 }
@@ -225,15 +224,13 @@ fn new_registration(message: Register) -> Result<AgentRegistration, Registration
 
     Ok(AgentRegistration {
         version,
+        level: link::agent_level(message.level, &message.release),
         release: shorten(message.release),
         info,
         total: with_checkpointed(&total, &message.checkpointed_resources)?,
         address,
         is_located: false,
         capabilities,
-        runs_executors: message.runs_executors,
-        enforces_policies: message.enforces_policies,
-        pulls_from_servers: message.pulls_from_servers,
         incarnation,
         proof: PeerAuthentication::default(),
         problem: Unreadiness::from_link(message.problem.map(shorten), message.is_disk_full),

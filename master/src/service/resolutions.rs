@@ -28,7 +28,7 @@ impl Resolutions {
         while self.0.first_key_value().is_some_and(|(_, (_, waiting))| waiting.is_closed()) {
             self.0.pop_first();
         }
-        let can_resolve = |link: LinkId| links.get(&link).is_some_and(|agent| agent.features.resolves_images);
+        let can_resolve = |link: LinkId| links.get(&link).is_some_and(|agent| agent.features.pulls_images);
         let outcome = match state.resolve_image(request, &can_resolve) {
             Ok(Some((link, message))) => {
                 self.0.insert(message.id, (link, answer));

@@ -38,8 +38,6 @@ pub enum TransferError {
     /// The same request may work later.
     #[error(transparent)]
     Unavailable(#[from] TunnelError),
-    #[error("the agent is too old for this; upgrade it")]
-    TooOld,
     #[error("{0}")]
     Refused(String),
 }
@@ -67,23 +65,13 @@ pub(super) fn refused(why: impl ToString) -> TransferError {
     TransferError::Refused(why.to_string())
 }
 
-/// The ids of the agents that respond.
+/// The ids of the agents that respond, and take orders.
 pub(super) fn agents_up(view: &View) -> Vec<String> {
-    let up = view.agents.values().filter(|row| row.link.is_some() && row.silent_since.is_none());
+    let up = view
+        .agents
+        .values()
+        .filter(|row| row.link.is_some() && row.silent_since.is_none() && row.facts.is_compatible());
     up.map(|row| row.facts.id.to_string()).collect()
-}
-
-/// Whether an agent has the master's own version.
-fn is_upgraded(view: &View, agent: &str) -> bool {
-    view.agents.get(agent).is_some_and(|row| row.facts.release == serving::version::with_commit())
-}
-
-/// This agent, or during an upgrade one that is upgraded. An older one may know nothing of lines and sets.
-fn upgraded_agent(view: &View, preferred: &str) -> String {
-    if is_upgraded(view, preferred) {
-        return preferred.to_owned();
-    }
-    agents_up(view).into_iter().find(|agent| is_upgraded(view, agent)).unwrap_or_else(|| preferred.to_owned())
 }
 
 /// Decrypts the backup target. The error tells users what to do.
@@ -149,7 +137,7 @@ impl Transfers {
         Transfer { agent_id: agent.to_owned(), volume, job: job.to_owned(), request, step, max_pause: None }
     }
 
-    /// Posts an order to its agent, and returns the job's progress. An agent that doesn't understand the order is too old.
+    /// Posts an order to its agent, and returns the job's progress.
     async fn send(&self, order: &Order) -> Result<Progress> {
         let agent = AgentId::from(order.transfer.agent_id.as_str());
         let body = json!(order).to_string().into();
@@ -158,7 +146,6 @@ impl Transfers {
         match status {
             StatusCode::OK => serde_json::from_slice(&body).map_err(refused),
             StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS => Err(TunnelError::Away.into()),
-            StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND => Err(TransferError::TooOld),
             _ => Err(refused(String::from_utf8_lossy(&body).trim())),
         }
     }
@@ -264,10 +251,6 @@ impl Transfers {
 
     /// Adds the backup target and the marks to an order if its step needs them, and sends it.
     async fn dispatch(&self, order: &mut Order) -> Result<Progress> {
-        if order.transfer.step.reads_lines() {
-            let view = self.handle.view().await?;
-            order.transfer.agent_id = upgraded_agent(&view, &order.transfer.agent_id);
-        }
         let Transfer { agent_id, volume, step, .. } = &order.transfer;
         order.target = match step {
             Step::Fetch { from, .. } => Some(self.target_for(agent_id, from).await?),
@@ -359,7 +342,7 @@ impl Transfers {
         let result = self.poll_order(&mut order).await;
         let error = match &result {
             Ok(Progress { outcome: Some(outcome), .. }) => outcome.as_ref().err().map(|why| shorten(why)),
-            Err(error @ (TransferError::Refused(_) | TransferError::TooOld)) => Some(error.summary()),
+            Err(error @ TransferError::Refused(_)) => Some(error.summary()),
             // The job still runs, or the agent is unavailable: there is nothing to record yet.
             _ => return result,
         };
@@ -460,11 +443,6 @@ impl Transfers {
         for (agent, copies) in view.volumes.outdated.iter() {
             for (path, id) in copies.iter().filter(|(path, _)| only.is_none_or(|only| only == path)) {
                 let is_diverged = view.volumes.map.is_diverged(path, id);
-                // An older agent would trash it without the mark, like any leftover.
-                if is_diverged && !is_upgraded(&view, agent.as_str()) {
-                    continue;
-                }
-
                 let Ok(path) = path.parse() else { continue };
                 orders.push(self.new_transfer(
                     agent.as_str(),

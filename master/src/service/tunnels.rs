@@ -62,13 +62,10 @@ pub enum TunnelError {
     Unknown,
     #[error("the agent is not connected now; try again when it is back")]
     Away,
-    /// The agent's version doesn't support tunnels.
-    #[error("the agent is older than this master and can't be reached through it; upgrade the agent")]
-    Older,
     #[error(
-        "the agent is older than this master and doesn't check permissions, so only admins of the whole cluster may use it; upgrade the agent"
+        "the agent's release doesn't work with that of the servers; `tepui status` says which to upgrade"
     )]
-    Unchecked,
+    Incompatible,
     #[error("the agent didn't answer within {} s", OPEN_TIMEOUT.as_secs())]
     Late,
     #[error("this master is shutting down, or is no longer the leader")]
@@ -136,23 +133,18 @@ impl Tunnels {
         }
     }
 
-    /// Reads some pages of an agent on this master's own behalf. A page that the agent doesn't have is `None`.
-    pub(super) async fn fetch(
+    /// Reads a page of an agent on this master's own behalf.
+    pub(super) async fn get(
         &self,
         handle: &Handle,
         agent: AgentId,
-        paths: &[&'static str],
-    ) -> Result<Vec<Option<Vec<u8>>>, TunnelError> {
+        path: &str,
+    ) -> Result<Bytes, TunnelError> {
         let mut sender = self.open_own(handle, agent, false).await?;
-        let mut pages = Vec::new();
-        for path in paths {
-            pages.push(match request_page(&mut sender, Method::GET, path, Bytes::new()).await? {
-                (StatusCode::OK, body) => Some(body.to_vec()),
-                (StatusCode::NOT_FOUND, _) => None,
-                _ => return Err(TunnelError::Broken),
-            });
+        match request_page(&mut sender, Method::GET, path, Bytes::new()).await? {
+            (StatusCode::OK, body) => Ok(body),
+            _ => Err(TunnelError::Broken),
         }
-        Ok(pages)
     }
 
     /// Posts to an agent on this master's own behalf.
@@ -216,10 +208,10 @@ impl Tunnels {
             authenticated,
             may_write,
             client: caller.name,
-            may_share_connection: true,
             principal: caller.principal.unwrap_or_default(),
             token_scope: TokenScope::encode(caller.scope.as_deref()),
             forwarded_client: caller.forwarded_client.map(|address| address.to_string()).unwrap_or_default(),
+            ..OpenTunnel::default()
         };
         handle.open_tunnel(agent, request).await?;
 

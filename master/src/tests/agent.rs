@@ -40,15 +40,10 @@ pub fn register(hostname: &str) -> link::Register {
         agent: Some(info(hostname)),
         address: "127.0.0.1:5051".to_owned(),
         capabilities: vec!["MULTI_ROLE".to_owned()],
-        checkpointed_resources: Vec::new(),
         incarnation: format!("first start of {hostname}"),
         protocol: link::PROTOCOL_VERSION,
-        problem: None,
-        is_disk_full: None,
-        runs_executors: true,
-        enforces_policies: true,
-        pulls_from_servers: true,
-        release: String::new(),
+        level: link::LEVEL,
+        ..Default::default()
     }
 }
 
@@ -62,10 +57,7 @@ pub fn reregister(hostname: &str, id: &str) -> link::Reregister {
         address,
         capabilities,
         incarnation,
-        runs_executors: true,
-        enforces_policies: true,
-        pulls_from_servers: true,
-        release: String::new(),
+        level: link::LEVEL,
         ..Default::default()
     }
 }
@@ -90,7 +82,7 @@ impl Agent {
         agent
     }
 
-    /// The next message other than pings, which are answered, and history requests. None when the link has ended.
+    /// The next message other than pings, which are answered, grants and history requests. None when the link has ended.
     pub async fn message(&mut self) -> Option<FromMaster> {
         let next = async {
             loop {
@@ -106,7 +98,7 @@ impl Agent {
                             )
                             .await;
                     }
-                    Some(from_master::Body::TellHistory(_)) => {}
+                    Some(from_master::Body::TellHistory(_) | from_master::Body::Grants(_)) => {}
                     _ => return Some(message),
                 }
             }

@@ -10,7 +10,7 @@ use crate::tunnel;
 
 /// The most peers that are shown. Those with a fault come first.
 const MAX_PEERS: usize = 10;
-const DOUBTFUL: &str = "the last probe was lost, but that agent reports no fault so far; it may be down, or of an earlier version";
+const DOUBTFUL: &str = "the last probe was lost, but that agent reports no fault so far; it may be down";
 
 /// Blocks.
 pub(super) fn results(networks: &Networks, interfaces: &[Interface]) -> Vec<Probe> {

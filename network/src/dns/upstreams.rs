@@ -42,7 +42,7 @@ impl Upstreams {
             _ => None,
         });
         let zones: Vec<Name> = zones.collect();
-        // Servers of earlier versions list none, and may have `--resolvers`.
+        // Servers such as Mesos-DNS list none, and may have `--resolvers`.
         self.zones = if zones.is_empty() || response.metadata.truncation { with_root() } else { zones };
     }
 

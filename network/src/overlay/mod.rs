@@ -176,11 +176,6 @@ impl Overlay {
         self.repairs.notified().await;
     }
 
-    /// Whether a master has answered the last needs.
-    pub(crate) fn is_answered(&self) -> bool {
-        lock(&self.addresses).ipam.is_answered
-    }
-
     /// Sets the names of the networks in the CNI configuration.
     pub(crate) fn set_cni_networks(&self, names: Vec<String>) {
         lock(&self.addresses).ipam.set_cni_networks(names);

@@ -38,7 +38,7 @@ use member::OpenMember;
 pub use member::has_resolver;
 use published::Publisher;
 use resolver::{Command, Resolver};
-pub(crate) use separated::Membership;
+pub(crate) use separated::{Membership, separation_problem};
 
 /// The file with the instances, in the runtime directory.
 const INSTANCES: &str = "service_instances";
@@ -56,11 +56,9 @@ pub(crate) struct Services {
 
 #[derive(Default)]
 struct State {
-    /// None until a master has sent instances. Those of earlier versions never do.
+    /// None until a master has sent instances.
     directory: Option<Directory>,
     is_unsaved: bool,
-    /// Whether the last message came from a master that is too old to send the instances' Compose networks.
-    master_omits_networks: bool,
     members: BTreeMap<ContainerId, OpenMember>,
     /// Whether `members` has the containers of an earlier agent process. Until then, its resolver must keep serving them.
     is_recovered: bool,
@@ -215,7 +213,6 @@ impl Services {
         let now = Instant::now();
         let messages = std::mem::take(&mut *lock(&self.messages));
         for message in messages {
-            state.master_omits_networks = !message.has_stack_networks;
             state.directory.get_or_insert_default().apply(message, now);
             state.is_unsaved = true;
         }
@@ -258,21 +255,17 @@ impl Services {
         Ok(())
     }
 
-    /// Tries whether ports can be published. None if the master's version has no services. Blocks.
-    pub(crate) fn check_ports(&self, networks: &Networks, list: &str) -> Result<Option<PortReport>, Error> {
-        let state = lock(&self.state);
-        // A master counts as too old only if it has answered, but has never sent services.
-        let is_supported =
-            state.directory.is_some() || !lock(&self.messages).is_empty() || !networks.overlay.is_answered();
-        drop(state);
-        if !is_supported || list.is_empty() {
-            return Ok(is_supported.then(PortReport::default));
+    /// Tries whether ports can be published. Blocks.
+    pub(crate) fn check_ports(&self, networks: &Networks, list: &str) -> Result<PortReport, Error> {
+        if list.is_empty() {
+            return Ok(PortReport::default());
         }
+
         // A service that has just stopped must not count.
         self.maintain(networks);
         let _publisher = lock(&self.publisher);
         let directory = lock(&self.state).directory.as_ref().map(Directory::with_ports).unwrap_or_default();
-        published::check(&networks.config, &directory, list).map(Some)
+        published::check(&networks.config, &directory, list)
     }
 
     /// Removes everything from the host unless tasks keep running, because the agent exits. Blocks.

@@ -42,44 +42,30 @@ impl Membership {
 }
 
 impl Services {
-    /// Waits until the master has listed an instance with these networks, and so all that it launched earlier. None if
-    /// the master's version has no services. Blocks.
-    pub(crate) fn wait_for_peers(
-        &self,
-        networks: &Networks,
-        membership: Membership,
-    ) -> Result<Option<Separation>, Error> {
+    /// Waits until the master has listed an instance with these networks, and so all that it launched earlier. Blocks.
+    pub(crate) fn wait_for_peers(&self, membership: Membership) -> Result<Separation, Error> {
         let Membership { stack, networks: joined } = membership;
         let separation = Separation::new(&stack, joined);
 
         let check = || {
-            // Read first: a master sends the instances before its answer.
-            let is_answered = networks.overlay.is_answered();
             let mut state = lock(&self.state);
             if let Err(error) = self.update_directory(&mut state) {
                 return Some(Err(error));
             }
 
-            let Some(directory) = &state.directory else {
-                return is_answered.then_some(Ok(false));
-            };
-            let is_listed = directory.networks_in(&stack).any(|listed| listed == separation.networks);
-            (is_listed || state.master_omits_networks).then_some(Ok(true))
+            let mut listed = state.directory.as_ref()?.networks_in(&stack);
+            listed.any(|listed| listed == separation.networks).then_some(Ok(()))
         };
 
         let why = "the master hasn't sent the networks of the stack's other services";
-        let has_services =
-            wait_until(INSTANCE_TIMEOUT, check).ok_or_else(|| Error::Unavailable(why.to_owned()))??;
-        Ok(has_services.then_some(separation))
+        wait_until(INSTANCE_TIMEOUT, check).ok_or_else(|| Error::Unavailable(why.to_owned()))??;
+        Ok(separation)
     }
+}
 
-    /// Why this agent can't separate services, if it can't. Blocks.
-    pub(crate) fn separation_problem(&self) -> Option<&'static str> {
-        if lock(&self.state).master_omits_networks {
-            return Some("the leading server runs an earlier version");
-        }
-        (!is_supported()).then_some(KERNEL_LACKS_SUPPORT)
-    }
+/// Why this agent can't separate services, if it can't. Blocks.
+pub(crate) fn separation_problem() -> Option<&'static str> {
+    (!is_supported()).then_some(KERNEL_LACKS_SUPPORT)
 }
 
 /// A copy of a container's separation that also covers the instances in the directory.

@@ -41,8 +41,6 @@ pub(super) struct Host {
     pub is_down: bool,
     /// The number of hosts whose traffic it drops.
     pub fenced: usize,
-    /// Whether its agent is of a version that reports no marks.
-    pub is_downgraded: bool,
     /// A defect: launches don't check marks.
     pub ignores_marks: bool,
     /// The memory that it registers with, in MB.
@@ -108,11 +106,20 @@ impl Host {
                     incarnation,
                     tasks,
                     frameworks,
+                    level: link::LEVEL,
                     ..Default::default()
                 }
                 .into()
             }
-            None => link::Register { version, agent, address, incarnation, ..Default::default() }.into(),
+            None => link::Register {
+                version,
+                agent,
+                address,
+                incarnation,
+                level: link::LEVEL,
+                ..Default::default()
+            }
+            .into(),
         });
     }
 
@@ -251,14 +258,13 @@ impl Host {
             id: directory.id.clone(),
             replaces: directory.replaces.clone(),
             is_sealed: directory.seal.is_some(),
-            mark: (!self.is_downgraded).then_some(directory.mark),
+            mark: Some(directory.mark),
             containers: u32::from(!self.writers.is_empty()),
             ..Default::default()
         });
         let report = link::HeldVolumes {
             volumes: held.collect(),
             deleted: self.deleted.clone(),
-            keeps_marks: !self.is_downgraded,
             ..Default::default()
         };
         if self.is_registered {

@@ -15,7 +15,6 @@ use super::host::{FILLER, Host};
 use super::{Cluster, HOSTS, seeds};
 
 pub(super) const PATH: &str = "/v0";
-const ID: &str = "1";
 /// The content of the backup. No test writes that many lines.
 const RESTORED: u64 = 1_000_000;
 const MAX_STEPS: usize = 5000;
@@ -60,10 +59,11 @@ struct Jobs {
 
 pub(super) struct Run {
     pub cluster: Cluster,
+    id: String,
     kind: Kind,
     mutation: Option<Mutation>,
-    /// Whether the agents can't copy ahead, and keep no receipts of installs.
-    are_agents_old: bool,
+    /// Whether the agents can't tell what became of an install.
+    lacks_receipts: bool,
     pub from: usize,
     pub to: usize,
     jobs: Jobs,
@@ -123,13 +123,15 @@ impl Cluster {
 impl Run {
     fn begin(seed: u64, kind: Kind, mutation: Option<Mutation>) -> Run {
         let cluster = if seed % 5 == 2 { Cluster::with_replica(seed) } else { Cluster::with_app(seed) };
-        Run { mutation, are_agents_old: seed % 4 == 3, ..Run::begin_on(cluster, kind) }
+        Run { mutation, lacks_receipts: seed % 4 == 3, ..Run::begin_on(cluster, kind) }
     }
 
     pub(super) fn begin_on(mut cluster: Cluster, kind: Kind) -> Run {
-        let from = cluster.holder();
-        let to = if kind == Kind::RestoreInPlace { from } else { (from + 1) % HOSTS };
         let record = &cluster.master.volumes.map.copies(PATH)[0];
+        let has_record = |host: &Host| host.id.as_ref().is_some_and(|id| id.as_str() == record.agent_id);
+        let from = cluster.hosts.iter().position(has_record).unwrap();
+        let to = if kind == Kind::RestoreInPlace { from } else { (from + 1) % HOSTS };
+        let id = (from + 1).to_string();
         let volume = VolumeRef { role: "*".to_owned(), name: PATH.to_owned() };
         let old = Some(OldCopy { agent_id: record.agent_id.clone(), id: record.id.clone() });
         let source = match kind {
@@ -138,13 +140,14 @@ impl Run {
         };
         let agent_id = cluster.hosts[to].id.as_ref().unwrap().to_string();
         let parts = vec![Part { volume, source, old, successor: None }];
-        let plan = Plan { id: ID.to_owned(), agent_id, parts, handover: None };
+        let plan = Plan { id: id.clone(), agent_id, parts, handover: None };
         cluster.change_backups(BackupChange::Begin { plan, author: "anna".to_owned() });
         Run {
             cluster,
+            id,
             kind,
             mutation: None,
-            are_agents_old: false,
+            lacks_receipts: false,
             from,
             to,
             jobs: Jobs::default(),
@@ -153,7 +156,7 @@ impl Run {
     }
 
     pub(super) fn operation(&self) -> &Operation {
-        self.cluster.master.volumes.operation(ID).expect("the record is kept")
+        self.cluster.master.volumes.operation(&self.id).expect("the record is kept")
     }
 
     /// `None` while the agent can't be reached.
@@ -198,7 +201,7 @@ impl Run {
     }
 
     fn install(&mut self, agent: &str, run: &str, number: u64) -> Option<StepResult> {
-        let has_receipts = !self.are_agents_old;
+        let has_receipts = !self.lacks_receipts;
         let refuse =
             |why: &str| if has_receipts { StepResult::Untouched(why.to_owned()) } else { failed(why) };
         let host = self.host(agent)?;
@@ -217,9 +220,7 @@ impl Run {
         self.host(&to.agent_id)?;
         let (lines, seal) = self.host(&from.agent_id)?.read(PATH)?;
         let key = (to.agent_id.clone(), to.name.clone());
-        if self.are_agents_old && extent != Extent::Whole {
-            return Some(StepResult::TooOld);
-        } else if extent == Extent::Rest && !self.jobs.staged.contains_key(&key) {
+        if extent == Extent::Rest && !self.jobs.staged.contains_key(&key) {
             return Some(failed("the copy can't be resumed"));
         } else if extent != Extent::Rest || self.mutation != Some(Mutation::RestIsSkipped) {
             self.jobs.staged.insert(key, lines);
@@ -235,7 +236,7 @@ impl Run {
                 .operate(OperatorAction::Backups(BackupChange::StepEnded(order, result).into()));
         }
         let Some(order) =
-            self.cluster.master.volumes.orders.get(ID).map(|order| OperationOrder::clone(order))
+            self.cluster.master.volumes.orders.get(&self.id).map(|order| OperationOrder::clone(order))
         else {
             return;
         };
@@ -305,7 +306,7 @@ impl Run {
                 return Ok(());
             }
             Fault::Cancellation => {
-                let cancel = BackupChange::Cancel { operation: ID.to_owned(), author: "anna".to_owned() };
+                let cancel = BackupChange::Cancel { operation: self.id.clone(), author: "anna".to_owned() };
                 self.cluster.operate(OperatorAction::Backups(cancel.into()));
                 return Ok(());
             }
@@ -346,6 +347,19 @@ impl Run {
         Err(format!("it doesn't end: {:?}", self.operation()))
     }
 
+    /// Carries the operation out without faults, and without an app, until it has reached a phase or has ended.
+    pub(super) fn run_until(&mut self, phase: Phase) {
+        for _ in 0..MAX_STEPS {
+            if [phase, Phase::Ended].contains(&self.operation().phase) {
+                return;
+            }
+            self.serve();
+            self.cluster.pass(1);
+            self.cluster.settle().unwrap();
+        }
+        panic!("it doesn't reach {phase:?}: {:?}", self.operation());
+    }
+
     /// Runs until the destination has put the data in place, and loses its answer.
     fn lose_answer_to_install(&mut self) {
         while self.result.as_ref().is_none_or(|(order, _)| order.phase != Phase::Install) {
@@ -375,7 +389,7 @@ impl Run {
             Some(Remains::Nothing) => !is_restored && !has_unused_copy,
             Some(Remains::UnusedCopy) => !is_restored,
             Some(Remains::NewData) => is_restored,
-            Some(Remains::Unknown) => self.are_agents_old,
+            Some(Remains::Unknown) => self.lacks_receipts,
         };
         let bound =
             self.cluster.master.volumes.map.copies(PATH).iter().filter(|copy| !copy.workloads.is_empty());
@@ -430,10 +444,10 @@ fn the_result_is_true_or_unknown_if_an_agent_restarts_before_it_answers_an_insta
             run.lose_answer_to_install();
             run.inject(Fault::AgentRestart).unwrap();
             run.finish(Phase::Ended, Fault::Failover).unwrap();
-            let is_unknown = run.are_agents_old && kind == Kind::RestoreInPlace;
+            let is_unknown = run.lacks_receipts && kind == Kind::RestoreInPlace;
             let expected = if is_unknown { Remains::Unknown } else { Remains::UnusedCopy };
             let remains = run.operation().remains().pop();
-            assert_eq!(remains, run.are_agents_old.then_some(expected), "{kind:?}, seed {seed}");
+            assert_eq!(remains, run.lacks_receipts.then_some(expected), "{kind:?}, seed {seed}");
             assert_eq!(run.cluster.find_problem("volume_operation_incomplete").is_some(), is_unknown);
         }
     }

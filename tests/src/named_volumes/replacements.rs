@@ -1,11 +1,11 @@
-//! Moves and restores of a volume, as earlier clients make them. The old host keeps its copy in place, as if it had been away.
+//! What follows from the move of a volume. The old host keeps its copy in place, as if it had been away.
 
 use master::logic::{BackupChange, OperatorAction, StoredTarget};
-use model::volumes::transfers::{Member, Replacement};
+use model::volumes::operations::Phase;
+use model::volumes::transfers::Member;
 
+use super::operations::{Kind, PATH, Run};
 use super::{Cluster, HOSTS, can_write, with_volume};
-
-const PATH: &str = "/v0";
 
 impl Cluster {
     pub(super) fn holder(&self) -> usize {
@@ -27,21 +27,17 @@ impl Cluster {
         self.change_backups(BackupChange::Target(Some(target)));
     }
 
-    /// Replaces the volume by a copy on this host, and writes to that.
-    fn move_to(&mut self, index: usize) {
-        self.hosts.iter_mut().for_each(|host| host.seal(true));
-        self.replace_on(index);
-        // A restore from a backup leaves no seal on a host that is away.
-        self.hosts.iter_mut().for_each(|host| host.seal(false));
-        assert!(can_write(self, 0));
-    }
+    /// Moves the volume to the next host, and writes to it there.
+    pub(super) fn with_moved_volume(self) -> Cluster {
+        let mut run = Run::begin_on(self, Kind::Move);
+        run.run_until(Phase::Ended);
+        assert_eq!(run.operation().failure, None);
 
-    fn replace_on(&mut self, index: usize) {
-        let old = self.master.volumes.map.copies(PATH)[0].id.clone();
-        let new = format!("{:012x}", self.next());
-        self.hosts[index].install(PATH, &new, self.lines[PATH]);
-        self.settle().unwrap();
-        self.operate(OperatorAction::ReplaceVolumes(vec![Replacement { path: PATH.to_owned(), old, new }]));
+        let mut cluster = run.cluster;
+        // A restore from a backup leaves no seal on a host that is away.
+        cluster.hosts.iter_mut().for_each(|host| host.seal(false));
+        assert!(can_write(&mut cluster, 0));
+        cluster
     }
 
     fn wait(&mut self) {
@@ -56,8 +52,9 @@ fn a_restored_cluster_follows_the_newest_copy_in_any_order_of_reports() {
         let mut cluster = with_volume(seed);
         cluster.set_target("/backups");
         cluster.backup = cluster.registry.clone();
-        let first = cluster.holder();
-        (1..HOSTS).for_each(|step| cluster.move_to((first + step) % HOSTS));
+        for _ in 1..HOSTS {
+            cluster = cluster.with_moved_volume();
+        }
         cluster.hosts.iter_mut().for_each(|host| host.is_down = true);
         cluster.restore();
         let mut order = Vec::from_iter(0..HOSTS);
@@ -83,7 +80,7 @@ fn a_report_does_not_replace_a_copy_that_was_used_since_the_restore() {
     cluster.backup = cluster.registry.clone();
     let lines = cluster.lines.clone();
     let new = (cluster.holder() + 1) % HOSTS;
-    cluster.move_to(new);
+    cluster = cluster.with_moved_volume();
     cluster.hosts[new].is_down = true;
     cluster.restore();
     cluster.lines = lines;
@@ -104,16 +101,21 @@ fn launches_wait_for_a_sealed_volume() {
         cluster.hosts[old].seal(is_sealed);
         assert_eq!(can_write(&mut cluster, 0), !is_sealed);
     }
-    cluster.move_to((old + 1) % HOSTS);
+    cluster.with_moved_volume();
 }
 
 #[test]
-fn a_cancelled_move_does_not_replace_the_volume() {
-    let mut cluster = with_volume(0);
+fn a_move_does_not_replace_a_volume_that_was_opened_meanwhile() {
+    let cluster = with_volume(0);
     let old = cluster.master.volumes.map.copies(PATH)[0].id.clone();
-    cluster.replace_on((cluster.holder() + 1) % HOSTS);
-    cluster.settle().unwrap();
-    assert_eq!(cluster.master.volumes.map.copies(PATH)[0].id, old);
+    let mut run = Run::begin_on(cluster, Kind::Move);
+    run.run_until(Phase::Install);
+
+    run.cluster.hosts[run.from].seal(false);
+    run.run_until(Phase::Ended);
+
+    assert!(run.operation().failure.is_some());
+    assert_eq!(run.cluster.master.volumes.map.copies(PATH)[0].id, old);
 }
 
 #[test]

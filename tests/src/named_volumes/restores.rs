@@ -1,8 +1,7 @@
 //! What a restored cluster doesn't know yet: the backups in its target, and the volumes of silent agents.
 
-use master::logic::{BackupChange, OperatorAction};
+use master::logic::BackupChange;
 use model::problems::Problem;
-use model::volumes::transfers::Replacement;
 use model::volumes::{Demand, Obstacle, Terms};
 
 use super::operations::PATH;
@@ -57,12 +56,7 @@ fn a_volume_that_has_moved_to_a_silent_agent_is_not_called_deleted() {
     let from = cluster.holder();
     let to = (from + 1) % HOSTS;
     let old = cluster.master.volumes.map.copies(PATH)[0].id.clone();
-    let new = format!("{:012x}", cluster.next());
-    cluster.hosts[from].seal(true);
-    cluster.hosts[to].install(PATH, &new, cluster.lines[PATH]);
-    cluster.settle().unwrap();
-    let replacement = Replacement { path: PATH.to_owned(), old: old.clone(), new };
-    cluster.operate(OperatorAction::ReplaceVolumes(vec![replacement]));
+    cluster = cluster.with_moved_volume();
     cluster.hosts[from].retire(PATH, &old);
     assert!(can_write(&mut cluster, 0));
 

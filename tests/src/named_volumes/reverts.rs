@@ -126,15 +126,3 @@ fn a_reverted_volume_loses_its_running_tasks_and_does_not_move() {
         cluster.decide_about_reverts().unwrap();
     }
 }
-
-#[test]
-fn a_downgrade_and_an_upgrade_raise_no_alarm() {
-    let mut cluster = with_volume(0);
-    let index = cluster.holder();
-    cluster.back_up_host(index).unwrap();
-    for is_downgraded in [true, false] {
-        cluster.disconnect(index);
-        cluster.hosts[index].is_downgraded = is_downgraded;
-        assert!(can_write(&mut cluster, 0) && cluster.find_problem(REVERTED).is_none());
-    }
-}

@@ -246,6 +246,7 @@ impl Cluster {
                 version,
                 address,
                 incarnation,
+                level: link::LEVEL,
                 ..Default::default()
             })
         } else {
@@ -259,6 +260,7 @@ impl Cluster {
                 incarnation,
                 tasks,
                 frameworks,
+                level: link::LEVEL,
                 ..Default::default()
             };
             from_agent::Body::Reregister(message)

@@ -302,10 +302,7 @@ pub fn first_message(number: usize, tasks: &[v1::Task]) -> from_agent::Body {
             address,
             capabilities,
             incarnation,
-            runs_executors: true,
-            enforces_policies: true,
-            pulls_from_servers: true,
-            release: String::new(),
+            level: wire::link::LEVEL,
             ..Default::default()
         };
         return from_agent::Body::Register(register);
@@ -325,10 +322,7 @@ pub fn first_message(number: usize, tasks: &[v1::Task]) -> from_agent::Body {
         incarnation,
         tasks: agent_tasks.collect(),
         frameworks: vec![framework()],
-        runs_executors: true,
-        enforces_policies: true,
-        pulls_from_servers: true,
-        release: String::new(),
+        level: wire::link::LEVEL,
         launch_ids: (0..tasks.len()).map(|i| launch_id(number, i)).collect(),
         ..Default::default()
     })

@@ -157,6 +157,7 @@ impl World {
             master_id: "M".to_owned(),
             ping_timeout_seconds: 75.0,
             protocol: link::PROTOCOL_VERSION,
+            level: link::LEVEL,
             kept_roots: None,
         });
     }

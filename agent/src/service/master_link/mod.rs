@@ -14,12 +14,14 @@ use hyper_util::rt::TokioIo;
 use model::random::SeededRng;
 use security::{AuthHeader, ClientTls};
 use tokio::net::TcpStream;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::MissedTickBehavior;
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{Stream, StreamExt as _};
 use tonic::Request;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::{Channel, Endpoint};
+use wire::level_1;
 use wire::link::agent_link_client::AgentLinkClient;
 use wire::link::{self, FromAgent, from_agent, from_master};
 
@@ -97,7 +99,8 @@ pub(crate) struct MasterLink {
 #[derive(Default)]
 struct LinkProgress {
     has_received: AtomicBool,
-    wants_heartbeats: AtomicBool,
+    /// Notified when the master responds. Heartbeats wait for that, since the registration must be the first message.
+    attached: Notify,
 }
 
 enum DisconnectReason {
@@ -260,6 +263,7 @@ impl MasterLink {
         }
 
         let progress = LinkProgress::default();
+        let mut is_attached = false;
         let mut heartbeats = heartbeats::Heartbeats::default();
         let mut heartbeat = tokio::time::interval(link::HEARTBEAT_INTERVAL);
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -291,12 +295,8 @@ impl MasterLink {
                     tracing::info!(master = %address, "the leading master changed");
                     return DisconnectReason::Lost;
                 }
-                // The master's response arrives during this wait, so each tick checks whether it wants heartbeats.
-                _ = heartbeat.tick() => {
-                    if progress.wants_heartbeats.load(Ordering::Relaxed) {
-                        heartbeats.send(&outbox);
-                    }
-                }
+                () = progress.attached.notified() => is_attached = true,
+                _ = heartbeat.tick(), if is_attached => heartbeats.send(&outbox),
                 command = self.commands.recv() => match command {
                     None => {
                         // Sends the queued messages before the link closes.
@@ -389,25 +389,25 @@ async fn new_leader(mut leader: watch::Receiver<Option<Leader>>, known: Vec<Host
 
 impl MasterLink {
     /// The request that opens a link, with the agent's credentials and the stream of its messages.
-    fn attach_request(&self, outgoing: mpsc::Receiver<FromAgent>) -> Request<ReceiverStream<FromAgent>> {
-        let mut request = Request::new(ReceiverStream::new(outgoing));
+    fn attach_request(
+        &self,
+        outgoing: mpsc::Receiver<FromAgent>,
+    ) -> Request<impl Stream<Item = FromAgent> + use<>> {
+        let mut request = Request::new(ReceiverStream::new(outgoing).map(level_1::with_agent_flags));
         let header = self.options.auth_header.as_ref().map(AuthHeader::header);
         if let Some(Ok(mut value)) = header.map(|header| AsciiMetadataValue::try_from(header.as_bytes())) {
             value.set_sensitive(true);
             request.metadata_mut().insert("authorization", value);
         }
-        // Each of these keys announces a feature that this agent supports.
-        request.metadata_mut().insert(link::HEARTBEATS, AsciiMetadataValue::from_static("1"));
+
+        for key in level_1::AGENT_KEYS {
+            request.metadata_mut().insert(key, AsciiMetadataValue::from_static("1"));
+        }
         if self.options.prepuller.is_some() {
-            request.metadata_mut().insert(link::IMAGE_DIGESTS, AsciiMetadataValue::from_static("1"));
             request.metadata_mut().insert(link::IMAGE_PULLS, AsciiMetadataValue::from_static("1"));
         }
         if self.options.tracker.is_some() {
             request.metadata_mut().insert(link::IMAGE_SHARING, AsciiMetadataValue::from_static("1"));
-        }
-        if self.options.tunnels.is_some() {
-            request.metadata_mut().insert(link::TUNNELS, AsciiMetadataValue::from_static("1"));
-            request.metadata_mut().insert(link::GRANTS, AsciiMetadataValue::from_static("1"));
         }
         request
     }
@@ -448,16 +448,15 @@ async fn connect(
 async fn receive_messages(
     link: LinkId,
     mut client: AgentLinkClient<Channel>,
-    outgoing: Request<ReceiverStream<FromAgent>>,
+    outgoing: Request<impl Stream<Item = FromAgent> + Send + 'static>,
     events: mpsc::Sender<Event>,
     progress: &LinkProgress,
     mut handle_outside_logic: impl FnMut(from_master::Body),
 ) -> (String, Option<HostPort>) {
-    let (wants_volumes, mut incoming) = match client.attach(outgoing).await {
+    let mut incoming = match client.attach(outgoing).await {
         Ok(response) => {
-            let wants_heartbeats = response.metadata().contains_key(link::HEARTBEATS);
-            progress.wants_heartbeats.store(wants_heartbeats, Ordering::Relaxed);
-            (response.metadata().contains_key(link::VOLUMES), response.into_inner())
+            progress.attached.notify_one();
+            response.into_inner()
         }
         Err(status) => {
             let leader =
@@ -493,7 +492,7 @@ async fn receive_messages(
                 if let from_master::Body::Ping(ping) = &body {
                     heartbeats::compare_clocks(ping);
                 }
-                if wants_volumes && matches!(body, from_master::Body::Registered(_)) {
+                if matches!(body, from_master::Body::Registered(_)) {
                     handle_outside_logic(body.clone());
                 }
 

@@ -24,7 +24,7 @@ fn at(address: SocketAddr) -> Option<Leader> {
 
 type Outbox = mpsc::Sender<Result<FromMaster, Status>>;
 
-/// A master that wants heartbeats. It passes the messages and the outbox of each link on to the test.
+/// A master that passes the messages and the outbox of each link on to the test.
 struct FakeMaster {
     messages: mpsc::UnboundedSender<FromAgent>,
     outboxes: mpsc::UnboundedSender<Outbox>,
@@ -47,9 +47,7 @@ impl AgentLink for FakeMaster {
             }
             drop(outbox);
         });
-        let mut response = Response::new(ReceiverStream::new(outgoing));
-        response.metadata_mut().insert(link::HEARTBEATS, AsciiMetadataValue::from_static("1"));
-        Ok(response)
+        Ok(Response::new(ReceiverStream::new(outgoing)))
     }
 }
 

@@ -121,7 +121,7 @@ pub(crate) struct Claim {
     pub(crate) path: VolumePath,
     /// Whether it is created if it is missing.
     pub(crate) creates: bool,
-    /// The volume as the launch names it. An older master and custom executors name none.
+    /// The volume as the launch names it. Custom executors name none.
     pub(crate) expected: Option<ExpectedVolume>,
     /// The mark that it must have reached.
     pub(crate) mark: Option<u64>,

@@ -139,7 +139,6 @@ impl NamedVolumes {
             for volume in &mut report.volumes {
                 volume.bytes = lock(sizes).get(&volume.path).copied();
             }
-            report.keeps_marks = true;
             report.persistent_marks.clone_from(&lock(persistent_marks));
 
             let reported = Reported::of(&report);

@@ -41,7 +41,7 @@ struct ServerClock {
 }
 
 impl ServerClock {
-    /// A master of an earlier version sends no time, which leaves this host's.
+    /// An order without a stamp leaves this host's time.
     fn start(order: &Order) -> ServerClock {
         let local_ms = || millis(UNIX_EPOCH.elapsed().unwrap_or_default());
         ServerClock {

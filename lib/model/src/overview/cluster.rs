@@ -80,7 +80,7 @@ answers! {
         address: String,
         state: String,
         since: f64,
-        /// The problem in one sentence; empty from older masters.
+        /// The problem in one sentence.
         problem: String,
     }
 
@@ -118,7 +118,7 @@ answers! {
     /// The keys that only registered agents have.
     struct Registration {
         version: String,
-        /// Version of tepui, such as `0.1.0 (1a2b3c4d5e6f)`; empty if agent or master is too old to tell.
+        /// Version of tepui, such as `0.1.0 (1a2b3c4d5e6f)`; empty for an agent of level 0.
         release: String,
         registered: f64,
         reregistered: Option<f64>,

@@ -35,6 +35,7 @@ kinds! {
     AddressConflict = "address_conflict",
     AdminLoginExpiring = "admin_login_expiring",
     AgentDown = "agent_down",
+    AgentIncompatible = "agent_incompatible",
     AgentNotReady = "agent_not_ready",
     AllAppsDown = "all_apps_down",
     AppDown = "app_down",

@@ -132,7 +132,7 @@ pub enum AgentStanding {
     Open,
     /// It is disconnected, silent or not back after a failover, or has reported that it can't run tasks for now.
     Away,
-    /// It is deactivated or drained.
+    /// It is deactivated, drained or incompatible.
     Closed,
     /// The master has marked it unreachable.
     Unreachable,
@@ -150,7 +150,7 @@ pub struct ReplicaState {
     pub has_room: bool,
     /// The standing of its agent.
     pub standing: AgentStanding,
-    /// Whether its agent is closed, but still lets it return to its hold. Earlier releases never do.
+    /// Whether its agent is closed, but still lets it return to its hold.
     #[serde(default)]
     pub may_return: bool,
 }

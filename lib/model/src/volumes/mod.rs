@@ -1,7 +1,7 @@
 //! The master's records of named volumes, and the placement rule that the master and all schedulers apply to them.
 //!
 //! A framework with [`WATCH_LABEL`] gets the records on its event stream, before any offer that depends on them. So it
-//! needs no other credentials, and an older master is recognized by its silence.
+//! needs no other credentials, and a Mesos master is recognized by its silence.
 
 pub mod backups;
 pub mod lines;
@@ -85,7 +85,7 @@ pub struct VolumeRecord {
     pub number: u64,
     /// Twelve hexadecimal digits, which the agent keeps beside the data.
     pub id: String,
-    /// Set while the id is not on the agent's disk, because the agent is older.
+    /// Set while the id is not on the agent's disk, because the agent reported none.
     pub is_unmarked: bool,
     /// Such as `/shop/data`.
     pub path: String,
@@ -447,7 +447,7 @@ pub struct VolumeList {
     pub operations: Option<Vec<operations::Operation>>,
     /// Only for those who may view the cluster.
     pub removed_writers: Vec<RemovedWriter>,
-    /// Whether the master places tasks that mount a [subpath](NamedVolume::subpath) of a volume.
+    /// Capability flag, always set: commands of level 1 read it. Delete it at level 3.
     pub mounts_subpaths: bool,
     /// The names of the [reverted](marks) volumes, by agent id.
     pub reverted: BTreeMap<String, BTreeSet<String>>,

@@ -129,8 +129,6 @@ pub enum Phase {
 pub struct PartState {
     /// The run of the job that has staged the data.
     pub staged: String,
-    /// Whether an agent is too old to copy ahead, so that the whole volume is copied while its users wait.
-    pub is_copied_whole: bool,
     /// Whether the old copy is on another agent, which has to refuse launches on it.
     pub needs_seal: bool,
     /// The token of that seal.

@@ -161,11 +161,6 @@ pub enum Step {
 }
 
 impl Step {
-    /// Whether any agent can take it, and has to tell lines and sets apart for that.
-    pub fn reads_lines(&self) -> bool {
-        matches!(self, Step::List | Step::Purge | Step::Forget { .. } | Step::Scan | Step::Survey)
-    }
-
     /// Whether it changes the backup target.
     pub fn writes_to_target(&self) -> bool {
         matches!(
@@ -228,9 +223,9 @@ pub struct Order {
     /// The room that the volume's repository has in the target.
     #[serde(default)]
     pub share: Share,
-    /// Set with the target, except by masters of earlier versions.
+    /// Set with the target.
     pub stamp: Option<Stamp>,
-    /// Set for the steps that raise marks, except by masters of earlier versions.
+    /// Set for the steps that raise marks.
     pub marking: Option<Marking>,
 }
 
@@ -349,13 +344,11 @@ pub struct Progress {
     pub total: u64,
     /// How long containers were frozen.
     pub pause_secs: f64,
-    /// The result of [`Step::List`]: the [complete](BackupCompleteness::Complete) backups, oldest first. Clients of earlier versions
-    /// take the last one for the latest.
+    /// The result of [`Step::List`]: the [complete](BackupCompleteness::Complete) backups, oldest first.
     pub backups: Vec<Backup>,
     /// The partial ones, and those of other lines.
     pub other_backups: Vec<Backup>,
-    /// The lines in the repositories that the job has read; `None` from an agent of an earlier version, which tells no
-    /// backups apart.
+    /// The lines in the repositories that the job has read; `None` if it has read none.
     pub lines: Option<Vec<LineSummary>>,
     /// Whether [`Step::Scan`] has found several lines, of which an admin has to choose one.
     pub is_undecided: bool,
@@ -371,7 +364,7 @@ pub struct Progress {
     pub stored: Option<u64>,
     /// Whether the job has failed on damaged data in the target.
     pub has_found_damage: bool,
-    /// Whether a failed [`Step::Install`] is known to have changed nothing. Agents of earlier versions never know.
+    /// Whether a failed [`Step::Install`] is known to have changed nothing.
     pub is_untouched: bool,
     /// When a deletion of backups takes effect, in seconds since the epoch, if it was delayed.
     pub due: Option<u64>,

@@ -66,7 +66,7 @@ pub fn slave(o: &mut Object<'_>, agent: &Agent, whole: &Agent) {
     o.resources("used_resources", &messages::used(whole));
     o.resources("offered_resources", &messages::offered(whole));
     o.resources_by_role("", &agent.total, |o, name, resources| o.resources(name, resources));
-    // Not in Mesos. `held_resources` must stay absent: clients of 4c2d514bd add it to `used_resources`.
+    // Not in Mesos.
     if !whole.holds.is_empty() {
         o.resources("used_by_holds", &whole.held());
         o.objects("holds", &agent.holds, |o, (id, held)| {

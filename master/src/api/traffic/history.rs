@@ -118,7 +118,7 @@ impl TrafficHistory {
             Some(gateway) if gateway.number.checked_add(1) == Some(report.number) => gateway.lost,
             Some(_) => Some(time),
             None if self.gateways.len() >= MAX_GATEWAYS => return,
-            // A late gateway may have served requests before, such as with an older version.
+            // A late gateway may have served requests before.
             None => (time > MAX_SILENCE).then_some(time),
         };
         for app in &report.apps {

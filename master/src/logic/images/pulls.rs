@@ -174,9 +174,9 @@ impl State {
                     pull.state = PullState::Unreachable;
                     pull.message = why;
                 }
-                Ok(link) if !is_supported(link) || !self.knows_registry(agent, &key.image) => {
+                Ok(link) if !is_supported(link) => {
                     pull.state = PullState::Unsupported;
-                    "the agent is older than its master, and pulls only for tasks; upgrade it"
+                    "the agent pulls no images ahead of tasks; see `tepui status`"
                         .clone_into(&mut pull.message);
                 }
                 Ok(link) => {
@@ -221,24 +221,14 @@ impl State {
             prefer_stored,
         };
 
-        let usable_link = |agent: &AgentId| {
-            if !self.knows_registry(agent, &message.image) {
-                return None;
-            }
-            self.responding_link(agent).ok().filter(|link| is_supported(*link))
-        };
+        let usable_link =
+            |agent: &AgentId| self.responding_link(agent).ok().filter(|link| is_supported(*link));
         let mut link = agents.iter().find_map(usable_link);
         // Another agent's stored copy says nothing about what runs on the requested agents.
         if link.is_none() && !prefer_stored {
             link = self.agents.iter().find_map(|(id, _)| usable_link(id));
         }
         Ok(link.map(|link| (link, message)))
-    }
-
-    /// Whether the agent can pull from the image's registry. Older agents can't pull from the cluster's own registry.
-    fn knows_registry(&self, agent: &AgentId, image: &str) -> bool {
-        model::cluster_images::split(image).is_none()
-            || self.agents.get(agent).is_some_and(|row| row.facts.pulls_from_servers)
     }
 
     /// Checks that the path may use the image. Returns the registry credentials: the named secret, or else the path's login.

@@ -10,8 +10,8 @@ use wire::link::ImageStatus;
 use super::{PullError, PullKey, PullOutcome};
 use crate::logic::{Effect, Event, LinkId, State, fixture};
 
-/// The link of the agent that is too old to pull ahead.
-const OLDER: LinkId = LinkId(3);
+/// The link of the agent that doesn't pull ahead.
+const UNSUPPORTED: LinkId = LinkId(3);
 
 /// A master with three agents on the links 1 to 3.
 struct Cluster {
@@ -44,7 +44,7 @@ impl Cluster {
     }
 
     fn pull(&mut self, key: &PullKey) -> Result<PullOutcome, PullError> {
-        self.state.pull_image(self.now.instant, key, &self.agents, &|link| link != OLDER)
+        self.state.pull_image(self.now.instant, key, &self.agents, &|link| link != UNSUPPORTED)
     }
 
     fn report(&mut self, link: u64, status: ImageStatus) {

@@ -73,13 +73,6 @@ pub struct AgentNeeds {
     conflicts: BTreeSet<String>,
 }
 
-impl AgentNeeds {
-    /// Whether the agent's version separates the services of a stack.
-    pub(super) fn knows_stack_networks(&self) -> bool {
-        self.message.knows_stack_networks
-    }
-}
-
 type Refusals = BTreeMap<String, Vec<link::NetworkRefusal>>;
 
 impl AgentNeeds {
@@ -154,9 +147,7 @@ pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, action: Network
 fn can_recall(state: &State, name: &str) -> bool {
     state.networks.table.get(name).into_iter().flat_map(|network| network.agents.keys()).all(|agent| {
         let needs = state.networks.needs.get(agent);
-        needs.is_some_and(|needs| {
-            needs.message.wants_services && Some(needs.link) == state.agents.link_of(agent)
-        })
+        needs.is_some_and(|needs| Some(needs.link) == state.agents.link_of(agent))
     })
 }
 
@@ -178,9 +169,7 @@ pub(super) fn on_needs(state: &mut State, link: LinkId, message: link::NetworkNe
     let refusals = previous.map(|previous| previous.refusals.clone()).unwrap_or_default();
     let is_confirmed = previous.is_some_and(|previous| previous.is_confirmed);
     paths::on_needs(state, &agent, &message);
-    if message.wants_services {
-        super::services::subscribe(state, &agent, link);
-    }
+    super::services::subscribe(state, &agent, link);
     let needs =
         AgentNeeds { message, link, is_answered: false, is_confirmed, refusals, conflicts: BTreeSet::new() };
     state.networks.needs.insert(agent.clone(), needs);

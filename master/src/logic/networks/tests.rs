@@ -447,7 +447,7 @@ fn removal_recalls_addresses_and_waits_for_them() {
     let mut cluster = Cluster::new(1, "10.0.0.0/24");
     let needs = |sequence, networks| Event::NetworkNeeds {
         link: LinkId(1),
-        needs: NetworkNeeds { sequence, networks, wants_services: true, ..NetworkNeeds::default() }.into(),
+        needs: NetworkNeeds { sequence, networks, ..NetworkNeeds::default() }.into(),
     };
     let removal = |call| Event::Operator {
         call: CallId(call),
@@ -478,7 +478,7 @@ fn a_path_is_broken_only_while_both_ends_say_so() {
     };
     let mut cluster = Cluster::new(3, "10.0.0.0/24");
 
-    // Agent 3 is of an earlier version.
+    // Agent 3 reports nothing, as when it restarts.
     assert_eq!(report(&mut cluster, 1, &[2, 3], false), []);
     assert_eq!(report(&mut cluster, 2, &[3], false), []);
     assert_eq!(report(&mut cluster, 2, &[1], true), []);

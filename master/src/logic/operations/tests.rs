@@ -20,15 +20,15 @@ struct Master {
 }
 
 impl Master {
-    /// A master with one agent that has these capabilities.
-    fn new(capabilities: &[&str]) -> Master {
+    /// A master with one agent of this level.
+    fn new(level: u32) -> Master {
         let settings = crate::logic::Settings { max_agent_ping_timeouts: 100, ..fixture::settings() };
         let state = State::new(settings, 1, Moment::ZERO);
         let mut master = Master { state, now: Moment::ZERO, answers: Vec::new(), sent: Vec::new() };
         master.step(Event::Elected(Box::default()));
         let registration = Box::new(AgentRegistration {
             total: model::resources::parse("cpus:4;disk:100;disk(web):10", &Role::star()).unwrap(),
-            capabilities: capabilities.iter().map(|name| (*name).to_owned()).collect(),
+            level,
             ..fixture::registration(1)
         });
         master.step(Event::AgentRegisters { link: LinkId(1), registration });
@@ -77,8 +77,6 @@ impl Master {
     }
 }
 
-const CAPABLE: &[&str] = &["AGENT_OPERATION_FEEDBACK"];
-
 fn disk(size: f64, role: &str) -> Value {
     json!({"name": "disk", "type": "SCALAR", "scalar": {"value": size}, "reservations": [{"type": "DYNAMIC", "role": role}]})
 }
@@ -91,7 +89,7 @@ fn volume(size: f64, role: &str, id: &str) -> Value {
 
 #[test]
 fn operations_that_break_a_rule_change_nothing() {
-    let mut master = Master::new(CAPABLE);
+    let mut master = Master::new(wire::link::LEVEL);
     assert_eq!(master.call("RESERVE", &json!({"resources": [disk(50.0, "db"), disk(20.0, "b")]})), "202");
     let volumes = [volume(10.0, "db", "v"), volume(10.0, "b", "v")];
     assert_eq!(master.call("CREATE", &json!({"volumes": volumes})), "202");
@@ -136,7 +134,7 @@ fn operations_that_break_a_rule_change_nothing() {
 /// The agent would delete the one that seems to be gone.
 #[test]
 fn a_shared_volume_cannot_take_the_place_of_an_equal_one() {
-    let mut master = Master::new(CAPABLE);
+    let mut master = Master::new(wire::link::LEVEL);
     assert_eq!(master.call("RESERVE", &json!({"resources": [disk(10.0, "db"), disk(10.0, "b")]})), "202");
     let [db_volume, b_volume, c_volume] = ["db", "b", "c"].map(|role| {
         let mut volume = volume(10.0, role, "v");
@@ -203,7 +201,7 @@ fn resources_that_break_a_rule_are_refused() {
         ("DESTROY", json!([disk(1.0, "db")]), "Not a persistent volume"),
     ] {
         let field = if kind.ends_with("RESERVE") { "resources" } else { "volumes" };
-        let answer = Master::new(CAPABLE).call(kind, &json!({field: resources}));
+        let answer = Master::new(wire::link::LEVEL).call(kind, &json!({field: resources}));
         assert!(answer.starts_with("400") && answer.contains(why), "{kind} {why}: {answer}");
     }
 }
@@ -223,7 +221,7 @@ fn only_unshared_volumes_on_divisible_disks_are_resized() {
         ),
         (mounted, "Incompatible resources", "on a MOUNT disk"),
     ] {
-        let mut master = Master::new(CAPABLE);
+        let mut master = Master::new(wire::link::LEVEL);
         let answer = master.call("GROW_VOLUME", &json!({"volume": volume, "addition": disk(1.0, "db")}));
         assert!(answer.starts_with("400") && answer.contains(grow), "{answer}");
         let answer = master.call("SHRINK_VOLUME", &json!({"volume": volume, "subtract": {"value": 1}}));
@@ -232,14 +230,14 @@ fn only_unshared_volumes_on_divisible_disks_are_resized() {
 }
 
 #[test]
-fn older_agents_get_no_operations() {
-    let answer = Master::new(&[]).call("RESERVE", &json!({"resources": [disk(1.0, "db")]}));
-    assert!(answer.starts_with("400") && answer.ends_with("upgrade it"), "{answer}");
+fn incompatible_agents_get_no_operations() {
+    let answer = Master::new(0).call("RESERVE", &json!({"resources": [disk(1.0, "db")]}));
+    assert!(answer.starts_with("400") && answer.contains("too old"), "{answer}");
 }
 
 #[test]
 fn operator_call_waits_for_the_agent_with_a_timeout() {
-    let (mut master, body) = (Master::new(CAPABLE), json!({"resources": [disk(1.0, "db")]}));
+    let (mut master, body) = (Master::new(wire::link::LEVEL), json!({"resources": [disk(1.0, "db")]}));
     master.request("RESERVE", &body);
     assert_eq!(master.answers, []);
     master.end(v1::OperationState::OperationFailed);

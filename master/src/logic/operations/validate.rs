@@ -18,8 +18,6 @@ use crate::logic::state::State;
 use crate::logic::tables::{Agent, Framework, operations_on};
 use crate::logic::team_limits;
 
-/// Capability of agents that execute operations.
-const AGENT_CAPABILITY: &str = "AGENT_OPERATION_FEEDBACK";
 /// Maximum size of an operation in bytes. This and the next limits keep an agent's checkpoint and report small.
 const MAX_OPERATION_BYTES: usize = 64 << 10;
 /// Maximum number of operations of one framework, or of all operators, on an agent that are pending or not
@@ -100,10 +98,11 @@ pub(super) fn validate(
         .map_err(Refusal::Invalid)?;
     acl_check.map_err(Refusal::Denied)?;
 
-    if !agent.facts.has_capability(AGENT_CAPABILITY) {
-        let why =
-            "The agent is older than its master and doesn't support reservations or volumes: upgrade it";
-        return Err(Refusal::Invalid(why.to_owned()));
+    if let Some(problem) = agent.level_problem() {
+        return Err(Refusal::Invalid(format!(
+            "The agent takes no reservations or volumes: {}",
+            problem.text
+        )));
     }
     within_limits(state, agent, requester, operation).map_err(Refusal::Invalid)?;
     if matches!(operation.r#type(), Type::Reserve | Type::Create | Type::GrowVolume) {

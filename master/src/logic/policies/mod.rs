@@ -72,7 +72,7 @@ fn check_deleted_team(context: LaunchContext<'_>, task: &v1::TaskInfo) -> Result
 
 /// Checks one task against the workload policies: its path labels, role, networks, container, memory and ports.
 fn check_task(workload: &Workload<'_>, task: &v1::TaskInfo) -> Result<(), String> {
-    let LaunchContext { state, agent, offer, .. } = workload.context;
+    let LaunchContext { state, offer, .. } = workload.context;
     let grants = &state.policy.grants;
     if grants.policies.is_empty() {
         return Ok(());
@@ -104,15 +104,7 @@ fn check_task(workload: &Workload<'_>, task: &v1::TaskInfo) -> Result<(), String
 
     let Some(restrictions) = grants.restrictions_at(&path) else { return Ok(()) };
     check_restrictions(restrictions, workload, task)
-        .map_err(|why| with_remedy(&why, restrictions, workload, task))?;
-
-    if !agent.enforces_policies {
-        return Err(format!(
-            "agent {} is older than its master and can't enforce the workload policy of {}. Upgrade or deactivate it",
-            agent.info.hostname, restrictions.path
-        ));
-    }
-    Ok(())
+        .map_err(|why| with_remedy(&why, restrictions, workload, task))
 }
 
 /// Checks a task against the policy of its own path.

@@ -38,7 +38,7 @@ fn scalar(name: &str, value: f64) -> Value {
 }
 
 impl Master {
-    fn new(enforces_policies: bool) -> Master {
+    fn new() -> Master {
         let grant = |who, path| json!({"who": who, "role": "edit", "path": path});
         let grants = json!({
             "version": 1,
@@ -63,10 +63,6 @@ impl Master {
         let registration = Box::new(AgentRegistration {
             total: model::resources::parse("cpus:8;mem:4096;disk:1000;ports:[100-499]", &Role::star())
                 .unwrap(),
-            capabilities: vec!["AGENT_OPERATION_FEEDBACK".to_owned()],
-            enforces_policies,
-            pulls_from_servers: true,
-            release: String::new(),
             ..fixture::registration(1)
         });
         master.step(Event::AgentRegisters { link: LinkId(1), registration });
@@ -199,7 +195,7 @@ impl Master {
 }
 
 fn with_framework(principal: &str, role: &str) -> Master {
-    let mut master = Master::new(true);
+    let mut master = Master::new();
     master.subscribe("f", principal, &[role]);
     master
 }
@@ -259,13 +255,6 @@ fn other_paths_cannot_join_a_teams_network() {
 }
 
 #[test]
-fn restricted_tasks_need_an_agent_that_enforces_policies() {
-    let mut master = Master::new(false);
-    master.subscribe("f", "anna", &["shop"]);
-    assert_refused(&master.launch(&[], |_| ()), "can't enforce the workload policy of /shop");
-}
-
-#[test]
 fn executor_cannot_mix_tasks_of_different_policies() {
     let mut master = with_framework("anna", "shop");
     assert_refused(&master.launch_group("e", &["/shop/a", "/shop/legacy"]), "different workload policies");
@@ -319,7 +308,7 @@ fn one_team_cannot_take_all_ports_of_an_agent() {
 
 #[test]
 fn a_policy_needs_a_role_that_the_master_allows() {
-    let mut master = Master::new(true);
+    let mut master = Master::new();
     Arc::make_mut(&mut master.state.policy.grants).rows[0].role = security::access::Role::Admin;
     let roles = Some([Role::new("shop").unwrap()].into());
     Arc::make_mut(&mut Arc::make_mut(&mut master.state.settings).sharing).roles = roles;
@@ -348,7 +337,7 @@ fn members_cannot_reserve_beyond_their_quota() {
 
 #[test]
 fn one_team_cannot_use_up_the_reservations_of_an_agent() {
-    let mut master = Master::new(true);
+    let mut master = Master::new();
     let mut reserve = |numbers: std::ops::Range<usize>| {
         let reserved_disk = |number| {
             let mut disk = scalar("disk", 1.0);
@@ -369,7 +358,7 @@ fn one_team_cannot_use_up_the_reservations_of_an_agent() {
 
 #[test]
 fn one_team_cannot_fill_the_secrets_store() {
-    let mut master = Master::new(true);
+    let mut master = Master::new();
     let keys = Arc::new(SecretsKeys::parse(&"a".repeat(32)).unwrap());
     master.state.secrets.keys = Arc::new(Ok(keys.clone()));
     let mut set = |principal: &str, path: &str, size: usize| {
@@ -392,7 +381,7 @@ fn one_team_cannot_fill_the_secrets_store() {
 
 #[test]
 fn a_team_has_a_limited_number_of_frameworks() {
-    let mut master = Master::new(true);
+    let mut master = Master::new();
     let roles: Vec<String> = (1..MAX_FRAMEWORKS).map(|number| format!("shop/{number}")).collect();
     master.subscribe("many", "anna", &roles.iter().map(String::as_str).collect::<Vec<_>>());
     master.subscribe("last", "anna", &["shop"]);
@@ -509,7 +498,7 @@ fn moved_ports_of_the_servers_are_refused_at_submission_and_at_launch() {
 
 #[test]
 fn refusal_of_a_stack_names_its_remedy() {
-    let mut master = Master::new(true);
+    let mut master = Master::new();
     master.subscribe("f", "marathon", &["shop"]);
     let unlimited = |task: &mut Value| task["limits"] = json!({"mem": {"value": 64.0}});
     let alone = master.launch(&["/shop/web"], unlimited);

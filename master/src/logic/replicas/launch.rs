@@ -124,7 +124,8 @@ pub(in crate::logic) fn remove_root_labels(task: &mut v1::TaskInfo) {
     }
 }
 
-/// Drops an app's idle records when an older scheduler launches it. Their outdated files must not return with a newer one.
+/// Drops an app's idle records when a scheduler without replicas launches it, such as the original Marathon. Their outdated
+/// files must not return later.
 pub(in crate::logic) fn on_plain_launch(
     state: &mut State,
     framework: &Framework,

@@ -91,7 +91,7 @@ pub(super) fn review_all(state: &mut State) {
 /// Sends a framework its records, if it has asked for them.
 pub(super) fn on_subscribed(state: &mut State, framework: &FrameworkId) {
     let ids = state.replicas.ids_of(framework, None);
-    // Its holds depend on its label, which an older version of the scheduler lacks.
+    // Its holds depend on its label, which another program under the same framework id may lack.
     state.changed_agents.extend(ids.iter().map(|id| state.replicas.rows[id].state.record.agent.clone()));
     if !is_watching(state, framework) {
         return;

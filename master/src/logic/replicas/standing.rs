@@ -11,9 +11,9 @@ use super::holds::may_hold;
 use crate::logic::state::State;
 use crate::logic::tables::{Agent, DrainPhase, ReplicaId};
 
-/// Whether an operator keeps new work off an agent.
+/// Whether an operator, or its protocol level, keeps new work off an agent.
 fn is_closed(agent: &Agent) -> bool {
-    agent.deactivation.is_some() || agent.unlisted_since.is_some()
+    agent.deactivation.is_some() || agent.unlisted_since.is_some() || !agent.facts.is_compatible()
 }
 
 /// Whether only an operator could keep tasks off a registered agent.
@@ -40,11 +40,12 @@ fn is_movable(replica: &ReplicaId) -> bool {
     matches!(replica.key.slot, Slot::Number(_))
 }
 
-/// Whether an agent is closed, but lets a replica return.
+/// Whether an agent is closed, but lets a replica return. An incompatible one launches nothing, since it may enforce no policy.
 pub(super) fn may_return(state: &State, id: &AgentId, replica: &ReplicaId) -> bool {
     let Some(agent) = state.agents.get(id).filter(|agent| is_closed(agent)) else { return false };
 
     is_working(state, agent)
+        && agent.facts.is_compatible()
         && agent.drain().is_none_or(|drain| drain.phase == DrainPhase::Moving && is_movable(replica))
 }
 

@@ -64,20 +64,14 @@ impl Services {
 
     /// A message with all instances. With `replaces` the agent drops those that are not in it.
     fn snapshot(&self, replaces: bool) -> link::Services {
-        link::Services {
-            instances: self.rows.values().cloned().collect(),
-            removed: Vec::new(),
-            replaces,
-            has_stack_networks: true,
-        }
+        link::Services { instances: self.rows.values().cloned().collect(), replaces, ..Default::default() }
     }
 
     fn changes(&self) -> link::Services {
         link::Services {
             instances: self.unsent.iter().filter_map(|key| self.rows.get(key)).cloned().collect(),
             removed: self.unsent.iter().filter(|key| !self.contains(key)).map(instances::id_of).collect(),
-            replaces: false,
-            has_stack_networks: true,
+            ..Default::default()
         }
     }
 }

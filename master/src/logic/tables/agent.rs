@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use model::replicas::ReplicaKey;
 use model::{AgentId, FrameworkId, Moment, OfferId, Resources, Timestamp};
+use wire::link::{self, LEVEL};
 use wire::v1;
 
 use super::HeldImages;
@@ -20,17 +21,20 @@ pub struct AgentFacts {
     pub address: String,
     /// SemVer version of the agent.
     pub version: String,
-    /// Version of tepui for display; empty from older agents.
+    /// Version of tepui for display; empty at level 0.
     pub release: String,
     pub capabilities: Vec<String>,
-    /// Whether the agent's version supports executors of frameworks, and launch ids.
-    pub runs_executors: bool,
-    pub enforces_policies: bool,
-    /// Whether it can pull images from the servers.
-    pub pulls_from_servers: bool,
+    /// Its [protocol level](wire::link::LEVEL).
+    pub level: u32,
 }
 
 impl AgentFacts {
+    /// Whether its level mixes with the master's. Any other agent may enforce neither policies nor grants, so its tasks
+    /// run on, but it gets no new work and no tunnel.
+    pub fn is_compatible(&self) -> bool {
+        link::mixes_with(self.level)
+    }
+
     pub fn has_capability(&self, name: &str) -> bool {
         self.capabilities.iter().any(|capability| capability == name)
     }
@@ -118,9 +122,22 @@ impl Agent {
         self.silent_since.map(AgentProblem::silent).or_else(|| self.reported_problem.clone())
     }
 
-    /// Its problem, or else that `--whitelist` lacks it, which an operator may have intended.
+    /// Its problem, or else why it is closed to new work although it is healthy.
     pub fn obstacle(&self) -> Option<AgentProblem> {
-        self.problem().or_else(|| self.whitelist_problem())
+        self.problem().or_else(|| self.level_problem()).or_else(|| self.whitelist_problem())
+    }
+
+    pub fn level_problem(&self) -> Option<AgentProblem> {
+        if self.facts.is_compatible() {
+            return None;
+        }
+
+        let level = self.facts.level;
+        let age = if level < LEVEL { "old" } else { "new" };
+        let text =
+            format!("it is too {age} for the servers (protocol level {level}, but the leader has {LEVEL})");
+        let since = self.reregistered.unwrap_or(self.registered).wall;
+        Some(AgentProblem { since, text, is_disk_full: false })
     }
 
     pub fn whitelist_problem(&self) -> Option<AgentProblem> {

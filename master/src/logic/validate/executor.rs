@@ -24,13 +24,6 @@ pub(super) fn of_task(context: LaunchContext<'_>, info: &v1::ExecutorInfo) -> Re
 /// Validates what the executors of tasks and of task groups have in common.
 pub(super) fn common(context: LaunchContext<'_>, info: &v1::ExecutorInfo) -> Result<LaunchExecutor, String> {
     let LaunchContext { state, framework, agent, offer } = context;
-    if !agent.runs_executors {
-        let hostname = &agent.info.hostname;
-        return Err(format!(
-            "Agent {hostname} is older than its master and runs command tasks only: upgrade it"
-        ));
-    }
-
     kind(info)?;
     let id = ExecutorId::from(&info.executor_id);
     id.check().map_err(|bad| bad.to_string())?;

@@ -1,16 +1,11 @@
 //! Validation of the overlay networks that tasks and executors ask for.
 
-use std::time::Duration;
-
 use model::networks::{self, wanted};
 use model::overview::Networks;
 use wire::v1;
 
 use crate::logic::state::State;
 use crate::logic::tables::AgentFacts;
-
-/// Time after its registration in which an agent states its needs in networks. Agents of older versions never do.
-const NEEDS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Refuses networks in which the container can't be on this agent.
 pub(super) fn check(
@@ -23,15 +18,7 @@ pub(super) fn check(
         return Ok(());
     }
 
-    let needs = state.networks.needs.get(&agent.id);
-    if needs.is_none() && !is_new(state, agent) {
-        let hostname = &agent.info.hostname;
-        return Err(format!(
-            "Agent {hostname} is older than its master and doesn't support overlay networks: upgrade it"
-        ));
-    }
-
-    let cni = match needs {
+    let cni = match state.networks.needs.get(&agent.id) {
         Some(needs) => needs.cni_networks().to_vec(),
         // The agent hasn't reported its CNI networks yet, so all names pass here. It refuses unknown ones itself.
         None => {
@@ -46,12 +33,6 @@ pub(super) fn check(
     let relevant = state.networks.table.iter().filter(|(name, _)| is_relevant(name));
     let networks = relevant.map(|(name, network)| network.overview(name)).collect();
     Ok(networks::check(&wanted, &Networks { networks, cni })?)
-}
-
-/// Whether an agent has registered so recently that its needs may be on their way.
-fn is_new(state: &State, agent: &AgentFacts) -> bool {
-    let row = state.agents.get(&agent.id);
-    row.is_some_and(|row| state.now.since(row.reregistered.unwrap_or(row.registered)) < NEEDS_TIMEOUT)
 }
 
 #[cfg(test)]
@@ -95,9 +76,7 @@ mod tests {
             address: "10.9.0.1:5051".to_owned(),
             is_located: false,
             capabilities: Vec::new(),
-            runs_executors: true,
-            enforces_policies: true,
-            pulls_from_servers: true,
+            level: wire::link::LEVEL,
             release: String::new(),
             incarnation: "i".to_owned(),
             proof: Default::default(),
@@ -127,13 +106,8 @@ mod tests {
     }
 
     #[test]
-    fn agents_of_older_versions_have_no_overlay_networks() {
-        let mut state = cluster();
-        // Its needs may be on their way.
+    fn all_names_pass_until_the_agent_has_stated_its_needs() {
+        let state = cluster();
         assert_eq!((checked(&state, "vnet1"), checked(&state, "calico")), (Ok(()), Ok(())));
-        step(&mut state, Moment::ZERO.after(NEEDS_TIMEOUT), Event::Pong { link: LinkId(1), problem: None });
-        let why = checked(&state, "vnet1").unwrap_err();
-        assert_eq!(why, "Agent a1 is older than its master and doesn't support overlay networks: upgrade it");
-        assert_eq!(checked(&state, "mesos-bridge"), Ok(()));
     }
 }

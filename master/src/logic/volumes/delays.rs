@@ -2,7 +2,7 @@
 //!
 //! Only time that a leader has measured on its monotonic clock counts. So neither a jump of the wall clock, nor a start
 //! with a wrong one, nor an outage shortens the time that an admin has to cancel a purge. The time that is left is stored
-//! each hour, and a new leader continues from there. The stored date is for users, and for leaders of earlier versions.
+//! each hour, and a new leader continues from there. The stored date is for users.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

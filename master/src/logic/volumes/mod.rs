@@ -54,7 +54,6 @@ pub use protection::Coverage;
 pub(super) use protection::limit_problems;
 pub(super) use protection::on_team_created;
 pub(super) use removed_writers::before_removal;
-pub(super) use replacements::replace;
 pub(super) use reports::on_report;
 pub use sources::BackupSource;
 pub use table::{Inventory, StoredVolumes, VolumeChanges, VolumeTable};
@@ -238,7 +237,7 @@ pub(super) fn on_registered(state: &mut State, agent: &AgentId) {
     removed_writers::on_registered(state, agent);
 }
 
-/// Whether a record is dropped when its agent is removed. An only copy may belong to an older scheduler, which states no terms.
+/// Whether a record is dropped when its agent is removed. An only copy may belong to a scheduler that states no terms.
 fn is_disposable(copy: &VolumeRecord, copy_count: usize) -> bool {
     copy.origin == Origin::PerHost && copy_count > 1
 }

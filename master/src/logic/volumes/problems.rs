@@ -62,12 +62,7 @@ fn unretired(path: &str, host: &str, is_diverged: bool) -> Problem {
         return Problem::warning(ProblemKind::VolumeConflict, subject, cause, remedy);
     }
     let cause = format!("{cause}, and may have writes that the volume lacks");
-    Problem::warning(
-        ProblemKind::VolumeDiverged,
-        subject,
-        cause,
-        format!("upgrade that agent if it is older, {remedy}"),
-    )
+    Problem::warning(ProblemKind::VolumeDiverged, subject, cause, remedy)
 }
 
 /// The volumes of stacks that a grant below the stack's path reaches.

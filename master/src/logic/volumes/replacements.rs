@@ -9,9 +9,7 @@ use model::volumes::transfers::Replacement;
 use model::volumes::{Origin, Presence, VolumeRecord};
 use wire::link::HeldVolume;
 
-use super::{is_up, write};
-use crate::logic::call_error::CallError;
-use crate::logic::ids::CallId;
+use super::is_up;
 use crate::logic::state::State;
 
 /// Maximum number of replaced copies that a record remembers.
@@ -32,25 +30,6 @@ pub(super) fn note_outdated(state: &mut State, agent: &AgentId, held: &[&HeldVol
     } else if state.volumes.outdated.contains(agent) {
         state.volumes.outdated.remove(agent);
     }
-}
-
-/// Serves clients of earlier versions. Makes all replacements or none, so that no workload has its volumes on two
-/// agents. It can be repeated.
-pub(in crate::logic) fn replace(state: &mut State, call: CallId, replacements: &[Replacement]) {
-    let running = state.volumes.operations().filter(|operation| operation.is_running());
-    let mut rivals = running
-        .filter(|operation| replacements.iter().any(|replacement| operation.concerns(&replacement.path)));
-    let rival = rivals.next().map_or(Ok(()), |operation| Err(format!("the volume waits for {operation}")));
-    drop(rivals);
-    if let Err(why) =
-        rival.and_then(|()| replacements.iter().try_for_each(|replacement| check(state, replacement)))
-    {
-        return state.answer(call, Err(CallError::Conflict(why)));
-    }
-    for replacement in replacements {
-        apply(state, replacement);
-    }
-    write(state, Some(call));
 }
 
 /// Makes a replacement: the new copy takes over the old one's workloads and backups, and the old one is listed as outdated.

@@ -24,7 +24,6 @@ const MAX_STORED_UNLISTED: usize = 1000;
 struct Reporter<'a> {
     agent: &'a AgentId,
     host: String,
-    is_polled: bool,
     /// Whether this is the agent's first report since a restore.
     follows_restore: bool,
     /// The origin of volumes without a record.
@@ -34,25 +33,19 @@ struct Reporter<'a> {
 }
 
 /// Applies an agent's list of volumes to the records.
-/// `is_polled` is set if the master has asked an older agent, which knows no ids.
-pub(in crate::logic) fn on_report(state: &mut State, link: LinkId, report: &HeldVolumes, is_polled: bool) {
+pub(in crate::logic) fn on_report(state: &mut State, link: LinkId, report: &HeldVolumes) {
     let Some(agent) = state.agents.on_link(link).cloned() else { return };
     let is_first = state.volumes.awaited.remove(&agent).is_some();
     let previous = state.volumes.inventories.get(&agent).map(|previous| **previous);
-    // A late poll result must not replace a report that the agent has sent itself.
-    if is_polled && !is_first && previous.is_some_and(|previous| !previous.is_polled) {
-        return;
-    }
 
     let follows_restore = takeovers::is_returning(state, &agent);
-    let inventory = Inventory { link, is_polled, has_trash: report.has_trash };
+    let inventory = Inventory { link, has_trash: report.has_trash };
     if previous != Some(inventory) {
         state.volumes.inventories.insert(agent.clone(), inventory);
     }
     let reporter = Reporter {
         agent: &agent,
         host: state.agents.display_name(&agent),
-        is_polled,
         follows_restore,
         origin: if is_first { Origin::Adopted } else { Origin::Created },
         deleted: report.deleted.iter().collect(),
@@ -82,7 +75,7 @@ pub(in crate::logic) fn on_report(state: &mut State, link: LinkId, report: &Held
         state.change_volume(path, |copies| drop_recreated(copies, last_restored, is_being_replaced));
     }
 
-    reverts::on_report(state, &agent, report, is_first);
+    reverts::on_report(state, &agent, report);
     if follows_restore {
         takeovers::mark(state, &agent);
     }
@@ -99,18 +92,17 @@ impl Reporter<'_> {
     fn find_record(&self, state: &State, held: &HeldVolume) -> Option<usize> {
         let copies = state.volumes.map.copies(&held.path);
         let is_on_this_agent = |copy: &VolumeRecord| copy.agent_id == self.agent.as_str();
-        let lacks_id = |copy: &VolumeRecord| copy.is_unmarked || self.is_polled;
         let has_moved = |copy: &VolumeRecord| {
             let is_same_host = !is_up(state, &copy.agent_id) && self.is_on_host_of(state, copy);
             if copy.id == held.id {
                 copy.is_lost() || is_same_host
             } else {
-                lacks_id(copy) && copy.is_lost() && is_same_host
+                copy.is_unmarked && copy.is_lost() && is_same_host
             }
         };
         let has_same_id = |copy: &VolumeRecord| is_on_this_agent(copy) && copy.id == held.id;
         let is_unconfirmed = |copy: &VolumeRecord| {
-            is_on_this_agent(copy) && (lacks_id(copy) || copy.state == Presence::Creating)
+            is_on_this_agent(copy) && (copy.is_unmarked || copy.state == Presence::Creating)
         };
         // In this order: this agent's record with that id, its record that has no confirmed id yet, or another agent's.
         copies

@@ -141,13 +141,8 @@ fn remove_marks(state: &mut State, is_removed: impl Fn(&MarkRecord) -> bool) {
 }
 
 /// Compares the marks in a report, to which the records of named volumes are already adjusted.
-pub(super) fn on_report(state: &mut State, agent: &AgentId, report: &HeldVolumes, is_first: bool) {
+pub(super) fn on_report(state: &mut State, agent: &AgentId, report: &HeldVolumes) {
     let agent = agent.as_str();
-    // An older agent uses and saves whatever data it has, so an alarm after its upgrade would advise a stale backup.
-    if is_first && !report.keeps_marks {
-        remove_marks(state, |record| record.agent_id == agent && !record.is_reverted);
-    }
-
     for held in &report.volumes {
         if let (Ok(path), Some(mark)) = (held.path.parse(), held.mark) {
             compare(state, agent, &VolumeRef::named(&path), mark);

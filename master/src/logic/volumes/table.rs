@@ -36,8 +36,6 @@ pub struct VolumeTable {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Inventory {
     pub link: LinkId,
-    /// Whether the agent is older, so that the master has to ask it.
-    pub is_polled: bool,
     pub has_trash: bool,
 }
 

@@ -36,7 +36,7 @@ pub(super) struct Ipam {
     pub(super) broken_paths: BTreeSet<SocketAddrV4>,
     /// The last needs that were sent, with sequence 0 before the first ones.
     sent: link::NetworkNeeds,
-    pub(super) is_answered: bool,
+    is_answered: bool,
 }
 
 /// An overlay network, as one agent sees it.
@@ -222,10 +222,8 @@ impl Ipam {
             endpoint: self.endpoint.to_string(),
             cni_networks: self.cni_networks.clone(),
             isolation: self.isolation.clone().map(Box::new),
-            held: Vec::new(),
-            wants_services: true,
-            knows_stack_networks: true,
             failed_probes: self.failed_probes.clone(),
+            ..Default::default()
         };
         if needs == self.sent {
             return None;

@@ -19,7 +19,7 @@ use crate::kernel::netlink::{Batch, Netlink, route_socket};
 use crate::kernel::routes;
 use crate::overlay::vxlan;
 
-/// No overlay network has this number, so an agent of an earlier version discards the probes.
+/// No overlay network has this number, so no container receives the probes.
 const VNI: u32 = 0;
 const IP_HEADER: usize = 20;
 /// An ICMP echo request. The kernel fills in its checksum and id.

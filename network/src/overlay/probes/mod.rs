@@ -1,6 +1,6 @@
 //! Tries the overlay itself: pings the agents in this one's networks through VXLAN, with a small and a full-size packet.
 //!
-//! An agent can't tell a broken path from a peer that is down or of an earlier version. So it only reports its failed
+//! An agent can't tell a broken path from a peer that is down. So it only reports its failed
 //! probes, and the master compares those of both ends.
 
 mod device;

@@ -70,7 +70,7 @@ impl WantedNamedVolumes {
         let marks: ExpectedMarks = read_label(start.task.labels.as_ref(), MARKS_LABEL);
         let has_label =
             |key: &str| start.task.labels.iter().flat_map(|list| &list.labels).any(|label| label.key == key);
-        // A Marathon that sets no terms label predates replica numbers, and gives all replicas the first one's volumes.
+        // The original Marathon sets no terms label, has no replica numbers, and gives all replicas the first one's volumes.
         let is_unnumbered = has_label(STACK_LABEL) && !has_label(TERMS_LABEL);
 
         let mut wanted = WantedNamedVolumes::default();
@@ -135,13 +135,13 @@ impl WantedNamedVolumes {
         image: &ImageFacts,
     ) -> Result<Mounts, LaunchFailure> {
         let mut wanted = self.claims.iter().zip(&self.mounts);
-        // An older master overlooks a mount with a subpath: it has checked neither the volume's agent nor its owner.
+        // The master checks a volume's agent and owner only for the mounts of tasks.
         if let Some((claim, _)) =
             wanted.find(|(claim, mount)| mount.subpath.is_some() && claim.expected.is_none())
         {
             return Err(failed(format!(
-                "Can't mount a subpath of the volume {}, which the master has not confirmed for this container; upgrade \
-                 all servers, and mount it in a task, not in an executor or a nested container",
+                "Can't mount a subpath of the volume {}, which the master has not confirmed for this container; mount it \
+                 in a task, not in an executor or a nested container",
                 claim.path
             )));
         }
@@ -359,8 +359,7 @@ fn failure(error: &NamedVolumeError) -> LaunchFailure {
              shows, or use `tepui volume create`"
         ),
         NamedVolumeError::InUse(path) => format!(
-            "Another replica uses the volume {path}, and Marathon's leader is too old to give each its own; upgrade all \
-             servers"
+            "Another replica uses the volume {path}, and this Marathon doesn't give each its own; use tepui's"
         ),
         NamedVolumeError::Disk(_) => format!("Failed to prepare a named volume: {}", error_chain(error)),
         _ => error_chain(error),

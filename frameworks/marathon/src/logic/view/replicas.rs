@@ -114,7 +114,8 @@ impl View {
             let rows = closed.iter().take(MAX_INSTANCES).map(|known| {
                 row(
                     &known.state.record,
-                    "it is deactivated until you run `tepui agents reactivate`".to_owned(),
+                    "it is deactivated until you run `tepui agents reactivate`, or `tepui status` names it"
+                        .to_owned(),
                 )
             });
             let explained = Explanation::new(format!("{waits} for the agent of the previous instance"));

@@ -82,6 +82,7 @@ pub fn send_registration(master: SocketAddr, number: u16) -> io::Result<Connecti
         address: format!("192.0.2.1:{number}"),
         incarnation: name,
         protocol: PROTOCOL_VERSION,
+        level: wire::link::LEVEL,
         ..Register::default()
     };
     connection.send_data(&message(0, &FromAgent::from(register).encode_to_vec()), false);

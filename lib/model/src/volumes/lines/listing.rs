@@ -33,7 +33,7 @@ pub struct Deletion {
 #[derive(Debug)]
 pub struct Listing<'a> {
     repository: &'a str,
-    /// `None` under a master of an earlier version, which sees everything.
+    /// With `None`, all backups count as those of this cluster.
     line: Option<&'a Line>,
     /// Oldest first.
     backups: Vec<Snapshot>,

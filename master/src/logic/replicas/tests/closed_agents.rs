@@ -1,4 +1,6 @@
-//! Agents that take no new tasks: deactivated, drained, nearly full or lost.
+//! Agents that take no new tasks: deactivated, drained, incompatible, nearly full or lost.
+
+use wire::link::LEVEL;
 
 use super::*;
 
@@ -13,6 +15,55 @@ fn only_the_replica_starts_on_its_deactivated_agent() {
     assert!(cluster.db().may_return && !cluster.has_offer(RIVAL));
     assert!(!cluster.launch(MARATHON, "other", DB, replica(2, "v1")));
     assert!(cluster.launch(MARATHON, "db2", DB, replica(1, "v1")));
+}
+
+impl Cluster {
+    /// The agent reregisters with its tasks, as after a change of its release.
+    fn restart_agent(&mut self, link: u64, level: u32) {
+        let mut report = self.report(TOTAL);
+        report.registration.level = level;
+        self.step(Event::AgentReregisters { link: LinkId(link), agent: AGENT.into(), report: report.into() });
+        self.wait(1);
+    }
+}
+
+#[test]
+fn only_agents_of_neighbouring_levels_are_offered_and_the_others_are_named() {
+    let remedies = [Some("upgrade tepui on that host"), None, None, None, Some("upgrade the servers")];
+    for (level, remedy) in (LEVEL - 2..).zip(remedies) {
+        let mut cluster = Cluster::new();
+
+        cluster.restart_agent(2, level);
+
+        let standing = if remedy.is_some() { AgentStanding::Closed } else { AgentStanding::Open };
+        assert_eq!(cluster.db().standing, standing, "level {level}");
+        assert_eq!(cluster.state.offers.is_empty(), remedy.is_some(), "level {level}");
+        assert!(cluster.state.tasks.contains(&TaskKey::new(&MARATHON.into(), "db1")));
+        assert!(cluster.killed.is_empty() && cluster.released.is_empty());
+
+        let problems = cluster.state.problems();
+        assert_eq!(problems.len(), usize::from(remedy.is_some()), "{problems:?}");
+        if let Some(remedy) = remedy {
+            assert_eq!(problems[0].kind, ProblemKind::AgentIncompatible);
+            assert_eq!(problems[0].subject, Subject::new("agent", "a1"));
+            assert!(problems[0].remedy.starts_with(remedy), "{problems:?}");
+        }
+    }
+}
+
+#[test]
+fn replica_on_an_incompatible_agent_keeps_its_room_and_root_until_the_upgrade() {
+    let mut cluster = Cluster::new();
+    let root = cluster.db().record.root.clone();
+    cluster.restart_agent(2, LEVEL - 2);
+
+    cluster.crash(MARATHON, "db1");
+    cluster.wait(3000);
+    assert!(!cluster.db().may_return && cluster.state.offers.is_empty() && !cluster.held().is_empty());
+
+    cluster.restart_agent(3, LEVEL);
+    assert!(cluster.launch(MARATHON, "db2", DB, replica(1, "v1")));
+    assert!(root.is_some() && cluster.db().record.root == root && cluster.released.is_empty());
 }
 
 #[test]

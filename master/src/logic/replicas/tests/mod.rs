@@ -238,7 +238,7 @@ impl Cluster {
             ..Default::default()
         };
         self.step(Event::TaskUpdate {
-            link: LinkId(1),
+            link: self.state.agents.link_of(&AGENT.into()).unwrap_or(LinkId(1)),
             framework: framework.into(),
             launch: None,
             status: status.into(),
@@ -552,14 +552,9 @@ fn older_scheduler_has_no_holds_and_its_launch_retires_the_root() {
 #[test]
 fn records_go_with_their_agent_or_framework() {
     let mut cluster = Cluster::new();
-    for (problem, standing) in [
-        ("the disk is read-only", AgentStanding::Away),
-        ("the disk is full: less than 1GB are free", AgentStanding::Open),
-    ] {
-        cluster.step(Event::Pong {
-            link: LinkId(1),
-            problem: model::problems::Unreadiness::from_link(Some(problem.to_owned()), None),
-        });
+    for (is_disk_full, standing) in [(false, AgentStanding::Away), (true, AgentStanding::Open)] {
+        let problem = Some(Unreadiness { text: "the disk takes no writes".to_owned(), is_disk_full });
+        cluster.step(Event::Pong { link: LinkId(1), problem });
         assert_eq!(cluster.db().standing, standing);
     }
     cluster.step(Event::LinkLost { link: LinkId(1) });

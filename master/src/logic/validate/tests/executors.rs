@@ -109,16 +109,6 @@ fn task_executors_are_validated() {
 }
 
 #[test]
-fn older_agents_run_command_tasks_only() {
-    let older = AgentFacts { runs_executors: false, ..agent("") };
-    let offer = offer("cpus:4;mem:1024");
-    assert!(with_context(&older, &offer, |context| task(context, &valid())).is_ok());
-    let info = TaskInfo { command: None, executor: Some(executor(None, "cpus:1")), ..valid() };
-    let why = with_context(&older, &offer, |context| task(context, &info)).unwrap_err();
-    assert_eq!(why, "Agent host is older than its master and runs command tasks only: upgrade it");
-}
-
-#[test]
 fn task_groups_are_validated() {
     type Change = fn(&mut LaunchGroup);
     const USES: &str = "cpus:0.1;mem:32;disk:1";

@@ -86,9 +86,7 @@ fn agent(capability: &str) -> AgentFacts {
         address: String::new(),
         version: String::new(),
         capabilities: vec![capability.to_owned()],
-        runs_executors: true,
-        enforces_policies: true,
-        pulls_from_servers: true,
+        level: wire::link::LEVEL,
         release: String::new(),
     }
 }

@@ -19,7 +19,7 @@ fn new_leader_removes_no_instance_until_it_has_recovered() {
     let mut cluster = Cluster::new(2);
     cluster.fail_over();
     cluster.report(101, &[publishing("own", 31_001), publishing("unmapped", 22)]);
-    let needs = Box::new(link::NetworkNeeds { wants_services: true, ..Default::default() });
+    let needs = Box::<link::NetworkNeeds>::default();
     cluster.step(Event::NetworkNeeds { link: LinkId(101), needs });
     let first = cluster.services.pop().unwrap();
     assert!(!first.replaces);

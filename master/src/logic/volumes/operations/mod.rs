@@ -30,7 +30,7 @@
 //!
 //! Nothing is done for a phase until the registry has it, so a new leader finishes or undoes what the last one began.
 //! Two things keep an old copy from changing after its data was read: this master holds all launches on it, and its
-//! agent has sealed it. The seal also counts under a leader of an earlier version, which knows no operations.
+//! agent has sealed it.
 //!
 //! Data that has replaced a volume's in place is not reverted, so a failure says [what it has left](Operation::remains).
 //! Agents answer a repeated Install truly, also after a restart.
@@ -217,22 +217,12 @@ pub(super) fn on_result(state: &mut State, order: &OperationOrder, result: StepR
         }
         // Agents report the seals and copies that these steps leave behind.
         (Phase::Undo | Phase::Retire, _) => {}
-        (Phase::Copy, StepResult::TooOld) if matches!(order.work, Work::Pipe { .. }) => {
-            part_state.is_copied_whole = true;
-        }
-        (_, StepResult::TooOld) => {
-            return fail(state, operation, "an agent is too old to copy volumes; upgrade it".to_owned());
-        }
         (_, StepResult::Untouched(why)) => {
             part_state.is_untouched = true;
             return fail(state, operation, format!("{volume}: {why}"));
         }
         (_, StepResult::Failed(why)) => return fail(state, operation, format!("{volume}: {why}")),
         (Phase::Seal, StepResult::Done { outcome, .. }) => part_state.seal = outcome,
-        // A tar stream doesn't name the seal under which it was read.
-        (Phase::CopyRest, StepResult::Done { run, .. }) if part_state.is_copied_whole => {
-            part_state.staged = run;
-        }
         (Phase::CopyRest | Phase::Verify, StepResult::Done { outcome, .. }) if outcome != part_state.seal => {
             return fail(state, operation, format!("another command has opened {volume} meanwhile"));
         }

@@ -42,8 +42,6 @@ pub enum Extent {
     Ahead,
     /// What has changed since.
     Rest,
-    /// All of it, as a tar stream.
-    Whole,
 }
 
 /// The result of a [`Work`].
@@ -54,8 +52,6 @@ pub enum StepResult {
         run: String,
         outcome: String,
     },
-    /// An agent doesn't know the step.
-    TooOld,
     /// An install has failed, and its agent knows that the volume is as it was.
     Untouched(String),
     Failed(String),
@@ -76,7 +72,6 @@ impl Work {
 
 /// The purposes of an operation's jobs.
 const DATA: &str = "data";
-const TAR: &str = "tar";
 const SEAL: &str = "seal";
 /// The last step of an undo, and the only one that waits for its agent.
 pub(super) const REOPEN: &str = "reopen";
@@ -133,14 +128,9 @@ impl Item<'_> {
         Some(Work::Run(self.job(&old.agent_id, purpose), step))
     }
 
-    /// The purpose in the names of the jobs that copy this part's data.
-    fn data_purpose(&self) -> &'static str {
-        if self.state.is_copied_whole { TAR } else { DATA }
-    }
-
-    fn pipe(&self, purpose: &str, extent: Extent) -> Option<Work> {
-        let from = self.job(&self.part.old.as_ref()?.agent_id, purpose);
-        Some(Work::Pipe { from, to: self.job(&self.operation.plan.agent_id, purpose), extent })
+    fn pipe(&self, extent: Extent) -> Option<Work> {
+        let from = self.job(&self.part.old.as_ref()?.agent_id, DATA);
+        Some(Work::Pipe { from, to: self.job(&self.operation.plan.agent_id, DATA), extent })
     }
 
     /// The steps of this part in the current phase, one slot per round. `None` skips a round.
@@ -150,13 +140,12 @@ impl Item<'_> {
         let entry = state.installed.clone();
         let work = match (operation.phase, &part.source) {
             (Phase::Undo, _) => return self.undo(),
-            (Phase::Copy, Source::OldCopy) => self.pipe(DATA, Extent::Ahead),
+            (Phase::Copy, Source::OldCopy) => self.pipe(Extent::Ahead),
             (Phase::Copy, Source::Backup { from, id }) => {
                 Some(self.at_destination(DATA, Step::Fetch { from: from.clone(), backup: id.clone() }))
             }
             (Phase::Seal, _) => self.at_source(SEAL, Step::Seal),
-            (Phase::CopyRest, Source::OldCopy) if state.is_copied_whole => self.pipe(TAR, Extent::Whole),
-            (Phase::CopyRest, Source::OldCopy) => self.pipe(DATA, Extent::Rest),
+            (Phase::CopyRest, Source::OldCopy) => self.pipe(Extent::Rest),
             (Phase::Verify, Source::OldCopy) => self.at_source("verify", Step::Seal),
             (Phase::Install, _) => {
                 let step = Step::Install { staged: state.staged.clone(), may_replace: part.old.is_some() };
@@ -182,8 +171,8 @@ impl Item<'_> {
         vec![
             sealing(SEAL, Step::Cancel),
             sealing("unseal", Step::Unseal),
-            self.at_source(self.data_purpose(), Step::Cancel),
-            Some(self.at_destination(self.data_purpose(), Step::Cancel)),
+            self.at_source(DATA, Step::Cancel),
+            Some(self.at_destination(DATA, Step::Cancel)),
             stray.map(|step| self.at_destination("retire", step)),
             // The agent may have been away for the first attempt, or a seal may have overtaken that.
             sealing(REOPEN, Step::Unseal),
