@@ -48,6 +48,7 @@ mod job_commands;
 mod killed_agent;
 mod killed_agent_executors;
 mod launch;
+mod levels;
 mod libmesos;
 mod limits;
 mod limits_page;

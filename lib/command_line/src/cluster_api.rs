@@ -55,7 +55,7 @@ impl ClusterApi {
         if let Some(context) = &flags.context {
             let http = context.client(Connection::new(flags).given_credentials()?).map_err(failed)?;
             return Ok(ClusterApi {
-                http,
+                http: http.with_level(),
                 address: context.gateway(),
                 master: None,
                 view: context.profile.view.clone().into(),

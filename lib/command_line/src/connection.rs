@@ -80,7 +80,10 @@ impl Connection<'_> {
 
     /// For signing in, before the user has credentials.
     pub fn anonymous_masters(self) -> Result<Masters, CommandError> {
-        Ok(Masters { locator: self.master_locator()?, http: HttpClient::secured(self.tls()?, None) })
+        Ok(Masters {
+            locator: self.master_locator()?,
+            http: HttpClient::secured(self.tls()?, None).with_level(),
+        })
     }
 
     pub fn marathon(self) -> Result<Marathon, CommandError> {
@@ -180,8 +183,13 @@ impl Connection<'_> {
         ))
     }
 
-    /// An HTTP client for the masters, with the TLS settings and credentials.
+    /// A command's HTTP client for the masters, with the TLS settings and credentials.
     pub fn http(self) -> Result<HttpClient, CommandError> {
+        self.daemon_http().map(HttpClient::with_level)
+    }
+
+    /// The same for a daemon, which no server refuses for its protocol level.
+    pub fn daemon_http(self) -> Result<HttpClient, CommandError> {
         if let Some(server) = &self.flags.local_server {
             return Ok(server.client.clone());
         }

@@ -16,6 +16,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper_util::client::legacy::{Client as Pool, Error as PoolError, ResponseFuture};
 use security::{AuthHeader, ClientTls, await_optional};
+use wire::link::{LEVEL, LEVEL_HEADER};
 
 use crate::connect::Connector;
 use crate::gateways::Gateways;
@@ -195,6 +196,8 @@ pub struct HttpClient {
     pool: Pool<Connector, Full<Bytes>>,
     /// Prefix of the paths of requests to a gateway.
     prefix: &'static str,
+    /// Whether requests have the header with the protocol level.
+    sends_level: bool,
 }
 
 impl Default for HttpClient {
@@ -218,14 +221,21 @@ impl HttpClient {
     fn with_connector(connector: Connector, login: Option<AuthHeader>) -> HttpClient {
         let mut pool = Pool::builder(Executor);
         let pool = pool.pool_idle_timeout(Duration::from_secs(20)).build(connector.clone());
-        HttpClient { connector, login, user: None, pool, prefix: "" }
+        HttpClient { connector, login, user: None, pool, prefix: "", sends_level: false }
     }
 
     /// A client whose requests for the first of these gateways go to any of them that accepts a connection.
     #[must_use]
     pub fn via_gateways(mut self, gateways: Vec<HostPort>) -> HttpClient {
         self.connector.gateways = Arc::new(Gateways::new(gateways));
-        HttpClient::with_connector(self.connector, self.login)
+        HttpClient { sends_level: self.sends_level, ..HttpClient::with_connector(self.connector, self.login) }
+    }
+
+    /// The same client for a command, which a server refuses if their protocol levels don't mix. Daemons don't use this:
+    /// an agent that is left behind must still renew its certificate.
+    #[must_use]
+    pub fn with_level(self) -> HttpClient {
+        HttpClient { sends_level: true, ..self }
     }
 
     /// The address that stands for the gateways of [`HttpClient::via_gateways`].
@@ -366,6 +376,9 @@ impl HttpClient {
         }
         if let Some(login) = &self.login {
             builder = builder.header(AUTHORIZATION, login.header());
+        }
+        if self.sends_level {
+            builder = builder.header(LEVEL_HEADER, LEVEL);
         }
         builder.body(Full::new(request.body.clone())).map_err(|source| HttpError::Invalid {
             to: to.to_string(),

@@ -71,6 +71,7 @@ mod http_server;
 pub mod jsonp;
 pub mod large_body;
 pub mod legacy_json;
+pub mod level;
 pub mod log_file;
 pub mod logging;
 pub mod metrics;

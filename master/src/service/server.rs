@@ -90,6 +90,9 @@ async fn dispatch(
         }
         return Box::pin(server.links.call(request, connection)).await;
     }
+    if let Some(refusal) = serving::level::refusal(request.headers()) {
+        return refusal;
+    }
     // Boxed to keep this future small: it also serves the agents' links, which stay open for years.
     Box::pin(server.api.handle(request, connection)).await
 }

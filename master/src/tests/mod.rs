@@ -81,6 +81,7 @@ mod executors;
 mod failures;
 mod hostile;
 mod launch_ids;
+mod levels;
 mod lifecycle;
 mod load;
 mod negotiation;

@@ -31,7 +31,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     raise_open_files();
     command_line::process::forbid_core_files();
     let gateway_flags: gateway::Flags = flags.typed();
-    let config = Config::from_flags(&gateway_flags, Connection::new(&flags).http()?)?;
+    let config = Config::from_flags(&gateway_flags, Connection::new(&flags).daemon_http()?)?;
     gateway::sockets::close_obsolete(&gateway_flags.ingress);
     process::run(|| {
         Ok(process::Config {

@@ -27,7 +27,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use crate::body;
+use crate::{body, level};
 use connection::{ConnectionSettings, serve_connection};
 use table::ConnectionTable;
 use workers::{Accepted, spawn};
@@ -91,10 +91,14 @@ where
     H: Fn(Request<RequestBody>, ConnectionHandle) -> F + Send + Sync + 'static,
     F: Future<Output = Response<body::Body>> + Send + 'static,
 {
-    Box::new(move |request, connection| Box::pin(handler(request, connection)))
+    Box::new(move |request, connection| match level::refusal(request.headers()) {
+        Some(refusal) => Box::pin(std::future::ready(refusal)),
+        None => Box::pin(handler(request, connection)),
+    })
 }
 
-/// Serves requests with `handler` until `end` is ready, then lets running requests finish for some seconds.
+/// Serves requests with `handler` until `end` is ready, then lets running requests finish for some seconds. Commands
+/// of a distant [protocol level](level) are refused.
 pub async fn serve<H, F>(
     listener: TcpListener,
     tls: Option<ServerTls>,

@@ -42,7 +42,7 @@ pub fn client(flags: &Flags) -> Result<(HttpClient, Option<String>), CommandErro
             return Err(login_flags.mesos_authentication.invalid_value("true", why).into());
         }
         let principal = login.map(|login| login.principal().to_owned()).or(principal);
-        return Ok((Connection::new(flags).http()?, principal));
+        return Ok((Connection::new(flags).daemon_http()?, principal));
     }
 
     if secret_path.is_some() && secret.is_some() {
