@@ -41,7 +41,7 @@ impl TokenKind {
         if self == TokenKind::User { GATEWAY_PORT } else { CLUSTER_PORT }
     }
 
-    /// The addresses in a new token. A default port is left out, so that older versions can read the token.
+    /// The addresses in a new token. A default port is left out.
     pub fn addresses(self, view: &ClusterView) -> Vec<ServerAddress> {
         let ports = &view.settings.ports;
         let port = if self == TokenKind::User { ports.gateway } else { ports.cluster };

@@ -131,7 +131,7 @@ pub(crate) struct Accepted {
     pub(crate) view: ClusterView,
 }
 
-/// Earlier servers send and read only [`Accepted`]. On the other reply they fail, and the host tries the next server.
+/// The leader's reply to a server that has passed on a join.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(untagged)]
 pub(crate) enum JoinReply {
