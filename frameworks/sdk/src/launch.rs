@@ -12,7 +12,7 @@ use wire::v1::{self, AgentId, ContainerInfo, TaskInfo, TaskStatus, network_info}
 
 /// A command task that has no agent yet.
 #[derive(Clone, Debug, Default)]
-pub struct CommandTask {
+pub struct TaskDescription {
     /// Id, unique in its framework.
     pub id: String,
     /// Display name.
@@ -37,6 +37,19 @@ pub struct CommandTask {
     pub kill_grace: Option<Duration>,
     /// The task is killed after this time.
     pub max_completion: Option<Duration>,
+    /// Files that are fetched into the sandbox first.
+    pub uris: Vec<Uri>,
+    /// Options of `docker run`. All other settings take precedence over them.
+    pub options: RunOptions,
+    /// Settings of the container besides image and options. With the type `DOCKER`, the image runs as in Docker. `None`
+    /// adds a Mesos container if image, volumes or options need one.
+    pub container: Option<ContainerInfo>,
+    /// Labels, in order.
+    pub labels: Vec<(String, String)>,
+    /// The health check that the agent runs.
+    pub health_check: Option<v1::HealthCheck>,
+    /// Name and ports for service discovery.
+    pub discovery: Option<v1::DiscoveryInfo>,
 }
 
 /// Command of a task.
@@ -64,35 +77,6 @@ pub struct HostVolume {
     pub writable: bool,
 }
 
-impl CommandTask {
-    /// Builds the `TaskInfo` for `agent`, with the resources that were picked from its offer (see
-    /// [`crate::fit::pick`]).
-    pub fn to_task_info(&self, agent: &AgentId, resources: &Resources) -> TaskInfo {
-        let task = TaskDescription { base: self.clone(), ..TaskDescription::default() };
-        task.into_task_info(agent, resources)
-    }
-}
-
-/// A command task with everything that a scheduler can add to it.
-#[derive(Clone, Debug, Default)]
-pub struct TaskDescription {
-    /// Command, image, environment and resources.
-    pub base: CommandTask,
-    /// Files that are fetched into the sandbox first.
-    pub uris: Vec<Uri>,
-    /// Options of `docker run`. All other settings take precedence over them.
-    pub options: RunOptions,
-    /// Settings of the container besides image and options. With the type `DOCKER`, the image runs as in Docker. `None`
-    /// adds a Mesos container if image, volumes or options need one.
-    pub container: Option<ContainerInfo>,
-    /// Labels, in order.
-    pub labels: Vec<(String, String)>,
-    /// The health check that the agent runs.
-    pub health_check: Option<v1::HealthCheck>,
-    /// Name and ports for service discovery.
-    pub discovery: Option<v1::DiscoveryInfo>,
-}
-
 impl TaskDescription {
     /// The container's settings. Adds a Mesos container if there is none.
     pub fn container_mut(&mut self) -> &mut ContainerInfo {
@@ -103,24 +87,23 @@ impl TaskDescription {
     /// [`crate::fit::pick`]).
     pub fn into_task_info(mut self, agent: &AgentId, resources: &Resources) -> TaskInfo {
         self.complete_container();
-        let TaskDescription { base, options, .. } = self;
 
         // Mesos: without a shell `value` is the program and `arguments[0]` its argv[0]; without a value the image's
         // entrypoint runs, and arguments take the place of the image's command.
-        let (shell, value, arguments) = match base.command {
+        let (shell, value, arguments) = match self.command {
             Command::Image => (false, None, Vec::new()),
             Command::Arguments(arguments) => (false, None, arguments),
             Command::Program(argv) => (false, argv.first().cloned(), argv),
             Command::Shell(line) => (true, Some(line), Vec::new()),
         };
-        let variables: Vec<_> = options.env.into_iter().chain(base.environment).map(variable).collect();
+        let variables: Vec<_> = self.options.env.into_iter().chain(self.environment).map(variable).collect();
 
         TaskInfo {
-            name: base.name,
-            task_id: v1::TaskId { value: base.id },
+            name: self.name,
+            task_id: v1::TaskId { value: self.id },
             agent_id: agent.clone(),
             resources: resources.to_wire(),
-            limits: base
+            limits: self
                 .limits
                 .into_iter()
                 .map(|(name, value)| (name, v1::value::Scalar { value }))
@@ -129,14 +112,14 @@ impl TaskDescription {
                 shell: Some(shell),
                 value,
                 arguments,
-                user: base.user.or(options.user),
+                user: self.user.or(self.options.user),
                 environment: (!variables.is_empty()).then_some(v1::Environment { variables }),
                 uris: self.uris,
             }),
             container: self.container,
             health_check: self.health_check,
-            kill_policy: base.kill_grace.map(kill_policy),
-            max_completion_time: base.max_completion.map(nanoseconds),
+            kill_policy: self.kill_grace.map(kill_policy),
+            max_completion_time: self.max_completion.map(nanoseconds),
             discovery: self.discovery,
             labels: labels(self.labels),
             ..TaskInfo::default()
@@ -145,7 +128,7 @@ impl TaskDescription {
 
     /// Adds image, volumes and options to the container.
     fn complete_container(&mut self) {
-        let TaskDescription { base: CommandTask { image, pull, volumes, .. }, options, container, .. } = self;
+        let TaskDescription { image, pull, volumes, options, container, .. } = self;
         if image.is_none() && volumes.is_empty() && *options == RunOptions::default() {
             return;
         }
@@ -322,23 +305,23 @@ mod tests {
 
     use super::*;
 
-    fn task() -> CommandTask {
-        CommandTask {
+    fn task() -> TaskDescription {
+        TaskDescription {
             id: "t1".to_owned(),
             name: "one".to_owned(),
             resources: model::resources::parse("cpus:0.5;mem:32", &Role::star()).unwrap(),
-            ..CommandTask::default()
+            ..TaskDescription::default()
         }
     }
 
-    fn info(task: &CommandTask) -> TaskInfo {
+    fn info(task: &TaskDescription) -> TaskInfo {
         let given = task.resources.allocated_to(Some(&Role::star()));
-        task.to_task_info(&AgentId { value: "S0".to_owned() }, &given)
+        task.clone().into_task_info(&AgentId { value: "S0".to_owned() }, &given)
     }
 
     #[test]
     fn commands_are_encoded_as_mesos_expects() {
-        let command = |command| info(&CommandTask { command, ..task() }).command.unwrap();
+        let command = |command| info(&TaskDescription { command, ..task() }).command.unwrap();
         let argv = || vec!["sh".to_owned(), "-c".to_owned(), "exit 7".to_owned()];
         let program = command(Command::Program(argv()));
         assert_eq!((program.shell(), program.value()), (false, "sh"));
@@ -362,7 +345,7 @@ mod tests {
 
     #[test]
     fn task_description_round_trips() {
-        let full = CommandTask {
+        let full = TaskDescription {
             image: Some("127.0.0.1:5000/busybox".to_owned()),
             environment: vec![("A".to_owned(), "1=2".to_owned())],
             user: Some("nobody".to_owned()),
@@ -391,11 +374,12 @@ mod tests {
     fn docker_container_runs_its_image_with_docker_semantics() {
         let container = ContainerInfo { r#type: Type::Docker.into(), ..ContainerInfo::default() };
         let described = TaskDescription {
-            base: CommandTask { image: Some("alpine".to_owned()), pull: true, ..task() },
+            image: Some("alpine".to_owned()),
+            pull: true,
             uris: vec![Uri { value: "http://a/b.tgz".to_owned(), ..Uri::default() }],
             options: RunOptions::read([("user", "nobody"), ("env", "A=1"), ("workdir", "/app")]).unwrap(),
             container: Some(container),
-            ..TaskDescription::default()
+            ..task()
         };
         let info = described.into_task_info(&AgentId::default(), &Resources::none());
         let container = info.container.unwrap();

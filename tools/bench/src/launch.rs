@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use coordination::Standalone;
 use integration::docker;
 use model::Role;
-use sdk::launch::{self, CommandTask};
+use sdk::launch::{self, TaskDescription};
 use sdk::scheduler::SchedulerEvent;
 use sdk::{Client, Notification, Scheduler, SessionOptions};
 use wire::media::ContentType;
@@ -158,17 +158,17 @@ impl Bench {
             return Ok(());
         }
         let seconds = if self.launched == WARM_UP + TASKS { "60" } else { "0" };
-        let task = CommandTask {
+        let task = TaskDescription {
             id: format!("task-{}", self.launched),
             name: "bench".into(),
             command: launch::Command::Program(["/bin/sleep", seconds].map(str::to_owned).to_vec()),
             image: Some(self.image.clone()),
             resources: model::resources::parse("cpus:0.1;mem:32", &Role::star())?,
-            ..CommandTask::default()
+            ..TaskDescription::default()
         };
         let offered = model::Resources::from_wire(&offer.resources)?;
         let given = sdk::fit::pick(&offered, &task.resources).context("the agent offers too little")?;
-        let mut task = task.to_task_info(&offer.agent_id, &given);
+        let mut task = task.into_task_info(&offer.agent_id, &given);
         if let Some(profile) = self.profile
             && self.launched % 2 == WARM_UP % 2
         {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use coordination::Standalone;
 use model::{Resources, Role};
-use sdk::launch::{self, CommandTask};
+use sdk::launch::{self, TaskDescription};
 use sdk::scheduler::SchedulerEvent;
 use sdk::{Client, Notification, Scheduler, SessionOptions};
 use wire::media::ContentType;
@@ -147,15 +147,15 @@ impl Load {
         for _ in 0..room {
             let Some(given) = sdk::fit::pick(&offered, &self.task_resources) else { break };
             ensure!(offered.try_subtract(&given), "more was picked than offered");
-            let task = CommandTask {
+            let task = TaskDescription {
                 id: format!("task-{}", self.launched),
                 name: "bench".into(),
                 command: launch::Command::Program(vec!["/bin/true".to_owned()]),
                 image: Some(self.image.clone()),
                 resources: self.task_resources.clone(),
-                ..CommandTask::default()
+                ..TaskDescription::default()
             };
-            tasks.push(task.to_task_info(&offer.agent_id, &given));
+            tasks.push(task.into_task_info(&offer.agent_id, &given));
             self.launched += 1;
             self.running += 1;
         }

@@ -7,7 +7,7 @@ use model::project_files::{COPIED_LABEL, OWNERS_LABEL};
 use model::secrets::{FileMode, SecretUse};
 use model::stack_networks::NETWORKS_LABEL;
 use model::{Milli, Resource};
-use sdk::launch::{Command, CommandTask, TaskDescription, image_volume, volume};
+use sdk::launch::{Command, TaskDescription, image_volume, volume};
 use serde_json::Value;
 use wire::v1::container_info::docker_info::Network;
 use wire::v1::container_info::{DockerInfo, Type};
@@ -124,27 +124,24 @@ pub(super) fn task(job: &JobDefinition, definition: &Definition) -> anyhow::Resu
         model::docker::split(pairs.filter(|(key, _)| !["network-alias", "tty"].contains(key)));
 
     let resolved = definition.app().and_then(|app| app.resolved_image(job.image())).unwrap_or_default();
-    let mut base = CommandTask {
+    let mut task = TaskDescription {
         command: Command::Arguments(job.arguments.items().to_vec()),
         image: Some(resolved.pin(job.image())),
         environment: task_environment(job),
         limits: task_limits(job, definition),
-        ..CommandTask::default()
-    };
-    for name in ["cpus", "mem", "gpus"] {
-        if let Some(amount) = definition.amount(name).filter(|amount| *amount > 0.0).and_then(Milli::from_f64)
-        {
-            base.resources.add_one(&Resource::scalar(name, amount));
-        }
-    }
-
-    Ok(TaskDescription {
-        base,
         options,
         container: Some(container_info(&container, parameters)?),
         labels: task_labels(job),
         ..TaskDescription::default()
-    })
+    };
+    for name in ["cpus", "mem", "gpus"] {
+        if let Some(amount) = definition.amount(name).filter(|amount| *amount > 0.0).and_then(Milli::from_f64)
+        {
+            task.resources.add_one(&Resource::scalar(name, amount));
+        }
+    }
+
+    Ok(task)
 }
 
 fn task_environment(job: &JobDefinition) -> Vec<(String, String)> {

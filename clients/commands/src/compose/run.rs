@@ -139,11 +139,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
 
     let [path, name] = ids(object.definition.label(LABEL).unwrap_or_default(), &service);
     let mut task = one_off::task(&job, &object.definition).map_err(failed)?;
-    task.base.name = matches.get_one::<String>("name").cloned().unwrap_or_else(|| format!("{name}-run"));
-    task.base
-        .environment
-        .retain(|(name, _)| variables.iter().all(|(override_name, _)| override_name != name));
-    task.base.environment.extend(variables);
+    task.name = matches.get_one::<String>("name").cloned().unwrap_or_else(|| format!("{name}-run"));
+    task.environment.retain(|(name, _)| variables.iter().all(|(override_name, _)| override_name != name));
+    task.environment.extend(variables);
     task.labels.push((PATH_LABEL.to_owned(), format!("{path}{ONE_OFF_SUFFIX}")));
     task.labels.push((ONE_OFF_LABEL.0.to_owned(), ONE_OFF_LABEL.1.to_owned()));
 
@@ -152,7 +150,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         let mappings = object.definition.port_mappings();
         with_clients(flags, async |clients| require_free(&clients.master, mappings).await)?;
         ports = publish::of_service(mappings);
-        task.base.resources.add(&publish::fixed(&ports));
+        task.resources.add(&publish::fixed(&ports));
     }
 
     let options = RunOptions {

@@ -13,7 +13,7 @@ use model::resources::{Amount, Milli, Resource, Resources};
 use model::secrets::SecretUse;
 use model::{Role, resources};
 use sdk::http::HttpClient;
-use sdk::launch::{Command, CommandTask, TaskDescription};
+use sdk::launch::{Command, TaskDescription};
 use security::access::PATH_LABEL;
 use wire::media::{self, ContentType};
 use wire::v1::command_info::Uri;
@@ -241,20 +241,18 @@ impl RunOptions {
             http: Connection::new(flags).http()?,
             media: media(run_flags.content_type.text())?,
             task: TaskDescription {
-                base: CommandTask {
-                    id: String::new(),
-                    name,
-                    command,
-                    image,
-                    pull: run_flags.pull.get()?,
-                    environment,
-                    user: run_flags.user.get()?,
-                    resources,
-                    limits,
-                    volumes,
-                    kill_grace: run_flags.kill_grace.get()?,
-                    max_completion: run_flags.max_completion_time.get()?,
-                },
+                id: String::new(),
+                name,
+                command,
+                image,
+                pull: run_flags.pull.get()?,
+                environment,
+                user: run_flags.user.get()?,
+                resources,
+                limits,
+                volumes,
+                kill_grace: run_flags.kill_grace.get()?,
+                max_completion: run_flags.max_completion_time.get()?,
                 ..task
             },
             secrets,
@@ -283,10 +281,9 @@ impl RunOptions {
 
     /// Gives the task a new id for its n-th attempt, because the id of a lost attempt can't be reused at once.
     pub fn set_attempt(&mut self, n: u32) {
-        let base: String = self.task.base.name.chars().take(100).map(sanitize).collect();
+        let base: String = self.task.name.chars().take(100).map(sanitize).collect();
         let seed = self.seed >> 32;
-        self.task.base.id =
-            if n == 0 { format!("{base}-{seed:08x}") } else { format!("{base}-{seed:08x}-{n}") };
+        self.task.id = if n == 0 { format!("{base}-{seed:08x}") } else { format!("{base}-{seed:08x}-{n}") };
     }
 }
 

@@ -106,7 +106,7 @@ async fn path_of_volumes(options: &RunOptions, detector: &dyn LeaderDetector) ->
     let volumes = options.task.container.iter().flat_map(|container| &container.volumes);
     let directories = volumes.filter_map(|volume| Some(named_source(volume)?.name.rsplit_once('/')?.0));
     // An image in the servers' registry is restricted to its directory in the same way.
-    let image = options.task.base.image.as_deref().and_then(model::cluster_images::split);
+    let image = options.task.image.as_deref().and_then(model::cluster_images::split);
     let directories = directories.chain(image.and_then(|(name, _)| Some(name.rsplit_once('/')?.0)));
     let path = Path::of(directories.max_by_key(|directory| directory.len())?);
     let role_path = Path::of_role(options.role.as_str(), options.principal.as_deref());
@@ -182,7 +182,7 @@ fn join(options: &mut RunOptions, team: &Team) -> anyhow::Result<()> {
 
     restrictions.check_role(options.role.as_str())?;
     if options.has_image_limits && !restrictions.allows(Rule::BeyondQuota) {
-        let task = &mut options.task.base;
+        let task = &mut options.task;
         task.limits.retain(|(name, _)| name != "mem");
         task.resources = task.resources.filter(|resource| &*resource.name != "mem");
         task.resources.add_one(&Resource::scalar("mem", IMAGE_MEMORY));
@@ -198,7 +198,7 @@ fn example_task(options: &RunOptions) -> TaskInfo {
     let mut task = options.task.clone();
     publish::apply(&options.ports, &vec![PortMapping::default(); options.ports.len()], &mut task);
 
-    let mut task = task.into_task_info(&AgentId::default(), &options.task.base.resources);
+    let mut task = task.into_task_info(&AgentId::default(), &options.task.resources);
     for secret in &options.secrets {
         secret.add_to(&mut task);
     }

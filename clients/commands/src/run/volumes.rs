@@ -58,7 +58,7 @@ pub fn replace_host_paths(
     named_paths: &BTreeSet<String>,
 ) -> Result<(), CommandError> {
     let mounts: Vec<HostVolume> =
-        task.base.volumes.extract_if(.., |mount| named_paths.contains(&mount.host)).collect();
+        task.volumes.extract_if(.., |mount| named_paths.contains(&mount.host)).collect();
     for HostVolume { host, container, writable } in mounts {
         let refuse = |why: VolumeError| invalid_flag("volume", &host, &why.to_string());
         let volume = NamedVolume::at(&host, home(task, role).as_str()).map_err(refuse)?;

@@ -10,7 +10,7 @@ use model::stack_networks::NETWORKS_LABEL;
 use scheduling::container::split_parameters;
 use scheduling::milli::decimal;
 use scheduling::{has_port_variables, task_labels};
-use sdk::launch::{Command, CommandTask, TaskDescription};
+use sdk::launch::{Command, TaskDescription};
 use wire::v1;
 use wire::v1::command_info::Uri;
 
@@ -42,18 +42,15 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
     let labels = file_mode_labels.chain(launch.volume_label.clone()).chain(service_labels(launch)).collect();
 
     let description = TaskDescription {
-        base: CommandTask {
-            id: launch.task.to_string(),
-            name: format!("ChronosTask:{}", launch.job),
-            command: command(launch, is_downloaded),
-            image: job_container.map(|container| container.image.clone()).filter(|image| !image.is_empty()),
-            pull: job_container.is_some_and(|container| container.force_pull_image),
-            environment: variables(launch, task),
-            user: task.user.clone(),
-            limits: task.resource_limits.unwrap_or_default().to_wire(),
-            max_completion: task.max_completion_time,
-            ..CommandTask::default()
-        },
+        id: launch.task.to_string(),
+        name: format!("ChronosTask:{}", launch.job),
+        command: command(launch, is_downloaded),
+        image: job_container.map(|container| container.image.clone()).filter(|image| !image.is_empty()),
+        pull: job_container.is_some_and(|container| container.force_pull_image),
+        environment: variables(launch, task),
+        user: task.user.clone(),
+        limits: task.resource_limits.unwrap_or_default().to_wire(),
+        max_completion: task.max_completion_time,
         uris: download.into_iter().chain(task.fetch.iter().map(Fetch::to_wire)).collect(),
         options,
         container: job_container.map(|spec| container(spec, &launch.resources.ports(), agent_parameters)),

@@ -8,7 +8,7 @@ use model::resources::Resource;
 use model::{Milli, Resources};
 use scheduling::LaunchInfo;
 use scheduling::container::Fetch;
-use sdk::launch::{Command, CommandTask, TaskDescription, labels, volume};
+use sdk::launch::{Command, TaskDescription, labels, volume};
 use wire::v1;
 use wire::v1::container_info::Type;
 use wire::v1::volume::{Source, source};
@@ -89,18 +89,15 @@ fn describe(
     let check = spec.check_of(&container.name);
 
     TaskDescription {
-        base: CommandTask {
-            id: launch.id.task_id_of(Some(&container.name)).as_str().to_owned(),
-            name: container.name.clone(),
-            command: command(container),
-            pull: image.as_ref().is_some_and(|(_, force)| *force),
-            image: image.map(|(name, _)| name),
-            environment: container_variables(launch, container, ports).into_iter().collect(),
-            user: container.user.clone().or_else(|| spec.user.clone()),
-            limits: container.resource_limits.unwrap_or_default().to_wire(),
-            kill_grace: spec.kill_grace(Some(container)),
-            ..CommandTask::default()
-        },
+        id: launch.id.task_id_of(Some(&container.name)).as_str().to_owned(),
+        name: container.name.clone(),
+        command: command(container),
+        pull: image.as_ref().is_some_and(|(_, force)| *force),
+        image: image.map(|(name, _)| name),
+        environment: container_variables(launch, container, ports).into_iter().collect(),
+        user: container.user.clone().or_else(|| spec.user.clone()),
+        limits: container.resource_limits.unwrap_or_default().to_wire(),
+        kill_grace: spec.kill_grace(Some(container)),
         uris: container.artifacts.iter().map(Fetch::to_wire).collect(),
         container: Some(v1::ContainerInfo {
             r#type: Type::Mesos.into(),

@@ -8,7 +8,7 @@ use model::services::{ONE_HOST_LABEL, SOLE_INSTANCE_LABEL};
 use routing::claims::{ADDED_LABEL, CREATED_LABEL};
 use scheduling::container::split_parameters;
 use scheduling::task_labels;
-use sdk::launch::{Command, CommandTask, TaskDescription, labels};
+use sdk::launch::{Command, TaskDescription, labels};
 use wire::v1;
 use wire::v1::discovery_info::Visibility;
 use wire::v1::health_check::{HttpCheckInfo, TcpCheckInfo, Type as CheckType};
@@ -35,28 +35,26 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
     let check = by_agent.find(|check| spec.has_port_of(check));
 
     let task = TaskDescription {
-        base: CommandTask {
-            id: id.to_string(),
-            name: id.app.task_name(),
-            command: match &spec.cmd {
-                Some(line) => Command::Shell(line.clone()),
-                None if docker.is_some() => Command::Arguments(spec.args.clone()),
-                None => Command::Program(spec.args.clone()),
-            },
-            pull: image.as_ref().is_some_and(|(_, force)| *force),
-            image: image.map(|(name, _)| name),
-            environment: environment.into_iter().collect(),
-            user: spec.user.clone(),
-            limits: spec.resource_limits.unwrap_or_default().to_wire(),
-            kill_grace: spec.kill_grace(None),
-            ..CommandTask::default()
+        id: id.to_string(),
+        name: id.app.task_name(),
+        command: match &spec.cmd {
+            Some(line) => Command::Shell(line.clone()),
+            None if docker.is_some() => Command::Arguments(spec.args.clone()),
+            None => Command::Program(spec.args.clone()),
         },
+        pull: image.as_ref().is_some_and(|(_, force)| *force),
+        image: image.map(|(name, _)| name),
+        environment: environment.into_iter().collect(),
+        user: spec.user.clone(),
+        limits: spec.resource_limits.unwrap_or_default().to_wire(),
+        kill_grace: spec.kill_grace(None),
         uris: spec.fetch.iter().map(Fetch::to_wire).collect(),
         options,
         container: container(launch, &ports, agent_parameters),
         labels: app_labels(launch),
         health_check: check.map(|check| health_check(check, &ports)),
         discovery: Some(discovery(launch, &ports)),
+        ..TaskDescription::default()
     };
 
     let mut task = task.into_task_info(&(&instance.agent.id).into(), resources);

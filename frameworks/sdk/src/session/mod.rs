@@ -193,11 +193,6 @@ impl Session {
         }
     }
 
-    /// Framework id from the options or from the master.
-    pub fn framework_id(&self) -> Option<FrameworkId> {
-        self.options.info.id.as_ref().map(FrameworkId::from)
-    }
-
     /// Applies an event, and appends the resulting effects to `out`.
     pub fn step(&mut self, now: Timestamp, event: Event, out: &mut Vec<Effect>) {
         match event {

@@ -18,7 +18,7 @@ pub(super) fn framework(options: &RunOptions, user: &str) -> FrameworkInfo {
     let watch = volumes.as_deref().map(|paths| (model::volumes::WATCH_LABEL, paths));
     FrameworkInfo {
         user: user.to_owned(),
-        name: format!("{}{}", model::audit::RUN_FRAMEWORK_PREFIX, options.task.base.name),
+        name: format!("{}{}", model::audit::RUN_FRAMEWORK_PREFIX, options.task.name),
         failover_timeout: Some(options.failover_timeout.as_secs_f64()),
         checkpoint: Some(true),
         roles: vec![options.role.to_string()],

@@ -71,14 +71,14 @@ impl Run {
         }
         let (code, _) = self.killing?;
         let waited = self.kill_began?.elapsed();
-        if waited < self.options.task.base.kill_grace.unwrap_or(DEFAULT_GRACE).saturating_add(KILL_TIMEOUT) {
+        if waited < self.options.task.kill_grace.unwrap_or(DEFAULT_GRACE).saturating_add(KILL_TIMEOUT) {
             return None;
         }
         self.abandoned = true;
         let message = format!(
             "task {} has not exited {} s after it was killed; if its agent is disconnected, the task may \
              still run until the agent reconnects",
-            self.options.task.base.id,
+            self.options.task.id,
             waited.as_secs()
         );
         Some(RunOutcome { code, message: Some(message) })
@@ -119,7 +119,7 @@ impl Run {
         agents.retain(|agent| placement.allows(&agent.id));
         let only = placement.only.as_ref().map(|_| format!("; the task's named volumes are on {placement}"));
         let only = only.unwrap_or_default();
-        let why = offers::explain_shortage(&agents, &self.options.task.base.resources, &self.options.role);
+        let why = offers::explain_shortage(&agents, &self.options.task.resources, &self.options.role);
         let is_volume_host_down = agents.is_empty() && placement.only.is_some();
         let why = why.map(|why| {
             if is_volume_host_down {
@@ -129,7 +129,7 @@ impl Run {
             }
         });
         let roles: RoleQuotas = decoration(master.get("/roles").await).unwrap_or_default();
-        let quota = offers::explain_quota(&roles, &self.options.task.base.resources, &self.options.role);
+        let quota = offers::explain_quota(&roles, &self.options.task.resources, &self.options.role);
 
         match why {
             Some(why) if since.elapsed() >= self.options.wait => return Err(anyhow!("{why}")),
@@ -142,7 +142,7 @@ impl Run {
                 self.note_once(&format!("waiting for resources: {}", quota.text));
             }
             None if since.elapsed() > Duration::from_secs(5) => {
-                let requested = &self.options.task.base.resources;
+                let requested = &self.options.task.resources;
                 let withheld = offers::explain_withheld_quota(
                     &agents,
                     &recovered_slaves,
@@ -179,13 +179,13 @@ impl Run {
     /// Requests the task's state again, and repeats a KILL, since the master may have missed them.
     pub(super) async fn repeat_requests(&mut self) {
         let Phase::Launched(launched) = &self.phase else { return };
-        let task = TaskId { value: self.options.task.base.id.clone() };
+        let task = TaskId { value: self.options.task.id.clone() };
         let agent = Some(launched.agent.clone());
         self.last_reconcile = Instant::now();
         self.scheduler.call(launch::reconcile(vec![(task.clone(), agent.clone())])).await;
         if let Some((_, sent)) = &mut self.killing {
             *sent = Instant::now();
-            self.scheduler.call(launch::kill(task, agent, self.options.task.base.kill_grace)).await;
+            self.scheduler.call(launch::kill(task, agent, self.options.task.kill_grace)).await;
         }
     }
 
@@ -196,9 +196,8 @@ impl Run {
         match &self.phase {
             Phase::WaitingForOffer(_) => Ok(Some(RunOutcome { code, message: None })),
             Phase::Launched(launched) => {
-                let task = TaskId { value: self.options.task.base.id.clone() };
-                let kill =
-                    launch::kill(task, Some(launched.agent.clone()), self.options.task.base.kill_grace);
+                let task = TaskId { value: self.options.task.id.clone() };
+                let kill = launch::kill(task, Some(launched.agent.clone()), self.options.task.kill_grace);
                 self.scheduler.call(kill).await;
                 Ok(None)
             }
@@ -260,7 +259,7 @@ impl Run {
             Call { update_framework: Some(update), ..launch::call_of_type(call::Type::UpdateFramework) };
         self.scheduler.call(update).await;
         self.is_detached = true;
-        let id = &self.options.task.base.id;
+        let id = &self.options.task.id;
         // The task may have left the cursor in the middle of a line.
         print::note(format_args!(
             "\ntepui: left {id} running; `tepui attach {id}` returns to it, `tepui stop {id}` stops it"

@@ -47,7 +47,7 @@ pub async fn run(mut options: RunOptions) -> Result<u8, CommandError> {
         exit_code = signals.next() => return Ok(exit_code),
     }
 
-    let first_user = if let Some(name) = &options.task.base.user {
+    let first_user = if let Some(name) = &options.task.user {
         name.clone()
     } else if !options.is_service
         && let Some(name) = user::of_caller()
@@ -58,8 +58,7 @@ pub async fn run(mut options: RunOptions) -> Result<u8, CommandError> {
     };
 
     let mut run = Run::start(options.clone(), detector.clone(), first_user);
-    run.may_change_user =
-        options.task.base.user.is_none() && options.task.base.image.is_some() && !options.is_service;
+    run.may_change_user = options.task.user.is_none() && options.task.image.is_some() && !options.is_service;
     let mut outcome = run.follow(&mut signals).await.map_err(failed)?;
 
     // The first user was refused, so a new framework tries once more as another one.
@@ -278,7 +277,7 @@ impl Run {
         if !self.options.detach {
             return Ok(0);
         }
-        let id = &self.options.task.base.id;
+        let id = &self.options.task.id;
         print::result(self.options.json, &launched.json(id, self.framework.as_deref()), id)
             .map_err(failed)?;
         self.note_namesakes().await;
@@ -291,7 +290,7 @@ impl Run {
         let master = Master::new(&self.options.http, master.address);
         let tasks = tokio::time::timeout(EXIT_TIMEOUT, master.tasks()).await;
         let Some(tasks) = tasks.ok().and_then(decoration) else { return };
-        let (name, id) = (&self.options.task.base.name, &self.options.task.base.id);
+        let (name, id) = (&self.options.task.name, &self.options.task.id);
         let others = detached::namesakes(&tasks, name, id);
         if !others.is_empty() {
             self.note(&format!(

@@ -120,7 +120,7 @@ impl Run {
 
     /// Explains how to find and kill a task that may keep running.
     pub(super) fn left_running(&self) -> String {
-        let (id, master) = (&self.options.task.base.id, &self.options.master);
+        let (id, master) = (&self.options.task.id, &self.options.master);
         format!(
             "task {id} may still run: once a master answers, `tepui task list --master={master}` shows it, and \
              `tepui task kill --master={master} {id}` kills it"

@@ -124,7 +124,7 @@ impl Run {
                 && placement.allows(&offer.agent_id.value)
         });
         let mut random = SeededRng::new(options.seed.wrapping_add(self.tries.into()));
-        offers::choose(usable, &options.task.base.resources, &options.ports, &mut random)
+        offers::choose(usable, &options.task.resources, &options.ports, &mut random)
     }
 
     /// Accepts an offer for the task, and suppresses further ones.
@@ -140,7 +140,7 @@ impl Run {
         }
 
         let address = address(offer);
-        let shows_pull = options.task.base.image.is_some() && !options.quiet;
+        let shows_pull = options.task.image.is_some() && !options.quiet;
         let pull = if shows_pull && let Some(address) = address.clone() {
             let agent = AgentClient::new(
                 options.http.clone(),
@@ -148,7 +148,7 @@ impl Run {
                 &offer.agent_id.value,
                 address,
             );
-            Some(PullProgress::start(agent, options.task.base.id.clone()))
+            Some(PullProgress::start(agent, options.task.id.clone()))
         } else {
             None
         };
@@ -171,7 +171,7 @@ impl Run {
     /// Acknowledges and handles a status update. Returns an outcome once the task has exited, or runs with `--detach`.
     pub(super) async fn update(&mut self, status: TaskStatus) -> Step {
         self.scheduler.acknowledge(&status).await;
-        if status.task_id.value != self.options.task.base.id {
+        if status.task_id.value != self.options.task.id {
             return Ok(None);
         }
 
@@ -254,7 +254,7 @@ impl Run {
 
         let (http, leader) = (self.options.http.clone(), self.detector.leader());
         let agent = AgentClient::new(http, leader, &launched.agent.value, address.clone());
-        let id = &self.options.task.base.id;
+        let id = &self.options.task.id;
         // Mesos: a command task's executor has the task's id.
         let sandbox = Sandbox::of_task(agent.clone(), framework, id, id);
 
@@ -297,7 +297,7 @@ impl Run {
             self.hint = self.options.hint.take();
         }
         let mut outcome = outcome::from_status(status);
-        if user::is_unusable(status) && self.options.task.base.user.is_none() {
+        if user::is_unusable(status) && self.options.task.user.is_none() {
             outcome.message = outcome.message.map(|message| format!("{message}; choose a user with --user"));
         }
         match self.killing {
