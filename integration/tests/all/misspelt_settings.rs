@@ -6,7 +6,7 @@ use std::process::Command;
 use integration::cluster::binary;
 use integration::process::{Daemon, pdeathsig_command};
 use integration::test_env::TestEnv;
-use integration::{TestCommand, eventually};
+use integration::{TestCommand, eventually, needs};
 
 /// Each daemon with an argument on which it fails later, so that none ever listens, then a variable and its flag.
 const DAEMONS: [(&str, &str, &str); 11] = [
@@ -116,4 +116,24 @@ fn a_master_starts_with_any_variable_of_mesos_but_names_a_misspelt_protection() 
     master.wait_until_listening(address);
     assert!(master.runs(), "{}", master.log());
     eventually("the log names the flag", || master.log().contains("did you mean 'acls'?").then_some(()));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_unit_does_not_start_if_systemd_has_skipped_a_protection_in_its_environment_file() {
+    needs!();
+    let env = TestEnv::new();
+    let etc = env.dir().join("etc");
+    fs::create_dir_all(etc.join("tepui/gateway")).unwrap();
+    fs::create_dir(etc.join("default")).unwrap();
+    fs::write(etc.join("default/tepui-gateway"), "export TEPUI_INGRESS_ADDRESS=127.0.0.1\n").unwrap();
+
+    let script = r#"mount --bind "$1" /etc && exec "$2" gateway --config_dir=/etc/tepui/gateway --ip=none"#;
+    let mut command = pdeathsig_command("unshare");
+    command.args(["--mount", "sh", "-c", script, "sh"]).arg(&etc).arg(binary()).env("INVOCATION_ID", "1");
+    let text = refusal(&env, &mut command);
+    assert!(text.contains("--ingress_address would be dropped"), "{text}");
+
+    let text = refusal(&env, command.env("TEPUI_INGRESS_ADDRESS", "127.0.0.1"));
+    assert!(text.contains("--ip=none"), "{text}");
 }
