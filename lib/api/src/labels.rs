@@ -20,7 +20,7 @@ pub const SHORTAGE_LABEL: &str = "tepui.shortage";
 pub const HOST_OOM_LABEL: &str = "tepui.host_oom";
 /// Marks a task whose stdout goes to a client's pipe or file. It is data, which log rotation must not delete unread.
 pub const PIPED_OUTPUT_LABEL: &str = "tepui.piped_output";
-/// Marks a Compose service in the current format of the translation. Those of the first format lack it.
+/// Marks a Compose service. Its value is always `2`.
 pub const STACK_FORMAT_LABEL: &str = "tepui.stack.format";
 /// On a stack's network: the name under which other projects join it as `external`.
 pub const SHARED_NETWORK_LABEL: &str = "tepui.stack.shared_as";

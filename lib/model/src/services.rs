@@ -10,7 +10,7 @@ use wire::v1;
 pub const STACK_LABEL: &str = "tepui.stack";
 /// Further DNS names of a task in its group's domain, separated by commas.
 pub const ALIASES_LABEL: &str = "tepui.aliases";
-/// Marks a Compose service that behaves as on one host: see `docs/workloads/compose.md`. Those of earlier releases lack it.
+/// Marks a Compose service that behaves as on one host: see `docs/workloads/compose.md`.
 pub const ONE_HOST_LABEL: &str = "tepui.stack.one_host";
 /// Marks the task of a service whose names resolve to its only instance.
 pub const SOLE_INSTANCE_LABEL: &str = "tepui.sole_instance";

@@ -314,8 +314,7 @@ fn implied_ingress_port(service: &Service<'_>, rule: &Node) -> u16 {
     port
 }
 
-/// Traefik takes the image's lowest port. Earlier releases always took port 80, so that stays wherever it may work, and
-/// older agents and servers don't tell the ports.
+/// Traefik takes the image's lowest port. Deployed services may have port 80 instead, so that stays wherever it may work.
 fn choose_exposed(exposed: &[u16], deployed: Option<u16>) -> u16 {
     if deployed == Some(DEFAULT_INGRESS_PORT) || exposed.contains(&DEFAULT_INGRESS_PORT) {
         return DEFAULT_INGRESS_PORT;

@@ -27,7 +27,7 @@ services:
     deploy:
       placement: {constraints: [node.labels.rack == r1]}
 
-  # A job in the first format, and an app in the second.
+  # An app that never restarts.
   seed:
     image: shop/app:1
     command: seed --all

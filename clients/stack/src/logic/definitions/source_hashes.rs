@@ -63,7 +63,7 @@ pub fn compute(facts: &Facts, apps: &[Versions<'_>]) -> Step<Option<(String, Vec
 }
 
 /// The parts by which a definition is recognized. Marathon lists them as they were sent, and no scaling, stop, restart,
-/// move or edit of a mounted file changes them.
+/// move or edit of a mounted file changes them. With another form, no recorded hash would match.
 fn outline(definition: &Definition) -> Value {
     let app = definition.to_json();
     let entries = |key: &str| app[key].as_object().into_iter().flatten();
@@ -165,5 +165,36 @@ pub fn fit(sources: &mut SourceHashes) {
     }
     while !fits(sources) {
         sources.apps.pop_last();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn outline_has_the_form_whose_hash_stacks_record() {
+        let parameters = json!([{"key": "tmpfs", "value": "/a"}, {"key": "init", "value": "true"}]);
+        let app = Definition::of_app(&json!({
+            "args": ["serve"], "cpus": 0.01, "mem": 32, "instances": 2,
+            "env": {"A": "1", "B": {"secret": "b"}},
+            "labels": {"tier": "front", "tepui.restarts": "1"},
+            "container": {"docker": {"image": "web:1", "parameters": parameters}},
+        }));
+        let expected =
+            r#"["web:1",null,["serve"],{"A":"1"},{"tier":"front"},[["init","true"]],[10.0,32000.0]]"#;
+        assert_eq!(outline(&app).to_string(), expected);
+    }
+
+    #[test]
+    fn huge_project_loses_former_sources_before_current_ones() {
+        let entry = SourceHash { source: "a".repeat(16), definitions: vec!["b".repeat(16)] };
+        for (count, is_complete) in [(150, true), (1000, false)] {
+            let apps = (0..count).map(|number| (format!("/shop/s{number}"), vec![entry.clone(); 2]));
+            let mut sources = SourceHashes { key: String::new(), apps: apps.collect() };
+            fit(&mut sources);
+            assert!(json!(sources).to_string().len() <= MAX_BYTES);
+            assert_eq!(sources.apps.len() == count, is_complete);
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! Chooses the image of each Compose service before its translation, which needs the image's VOLUME and HEALTHCHECK.
 //!
 //! Apps then name that image in `resolvedImages`, so Marathon deploys exactly what was planned. Jobs get the digest in
-//! their image's name. Marathon resolves the images of native definitions and of untouched older services itself.
+//! their image's name. Marathon resolves the images of native definitions itself.
 //! A service whose image is unknown is refused, since it would start without its VOLUMEs.
 
 pub mod build;

@@ -1,8 +1,8 @@
 //! Replicas outlive their tasks: the master records the agent, the room and the root of each.
 //!
 //! Marathon stores none of that. Each session gets the master's records. Each reconciliation of an app compares them with
-//! its goal (see `wants`), and declares the differences until they are gone. An older master sends no records, so nothing
-//! is declared, and no replica waits for an agent.
+//! its goal (see `wants`), and declares the differences until they are gone. A master of Mesos sends no records, so
+//! nothing is declared, and no replica waits for an agent.
 
 mod displaced;
 mod needs;

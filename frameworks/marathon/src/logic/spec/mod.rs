@@ -205,7 +205,7 @@ impl Spec {
         Options::read(&self.labels).unwrap_or_default()
     }
 
-    /// Whether `tepui apply` made it from a Compose service, in the current format.
+    /// Whether `tepui apply` made it from a Compose service.
     pub(super) fn is_compose_service(&self) -> bool {
         self.labels.contains_key(api::labels::STACK_FORMAT_LABEL)
     }
