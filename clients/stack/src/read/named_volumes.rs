@@ -66,7 +66,7 @@ async fn has_volume(master: &Master, agent: &Agent, path: &str) -> anyhow::Resul
 /// The id that `tepui volume list` shows. It predates the records' ids, and scripts rely on it.
 pub fn id_of(agent_id: &str, path: &str) -> String {
     let hash = digest(&SHA256, format!("{agent_id} {path}").as_bytes());
-    hash.as_ref()[..6].iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&hash.as_ref()[..6])
 }
 
 /// Waits until the master knows whether an agent has a volume, so that the next command sees a change.
