@@ -6,7 +6,7 @@ use std::sync::Arc;
 use http::HeaderValue;
 
 use crate::credentials::{Credential, SecretError, read_one};
-use crate::file::{BadFile, read_secret};
+use crate::file::{BadFile, read_secret_text};
 use crate::flags::ConnectionFlags;
 use crate::hot_reload::HotReload;
 use crate::{jwt, server_call};
@@ -31,10 +31,8 @@ impl AuthHeader {
     /// Reads a file with a secret; the principal is given.
     pub fn of_secret(flag: &'static str, path: PathBuf, principal: String) -> Result<AuthHeader, BadFile> {
         let hot_reload = HotReload::of_file("client secrets", path, move |path| {
-            let bytes = read_secret(flag, path, "a file with a secret")?;
-            let secret = std::str::from_utf8(&bytes).map_err(|_| "expected UTF-8 text".to_owned());
-            let credential =
-                secret.and_then(|secret| Credential::new(&principal, secret.trim_end_matches(['\r', '\n'])));
+            let secret = read_secret_text(flag, path, "a file with a secret")?;
+            let credential = Credential::new(&principal, secret.trim_end_matches(['\r', '\n']));
             let header = credential.and_then(|credential| {
                 header(&credential.basic()).ok_or("it is not a valid HTTP header value".to_owned())
             });
@@ -79,8 +77,8 @@ impl AuthHeader {
     /// Reads a file with a token.
     pub fn of_token(flag: &'static str, path: PathBuf) -> Result<AuthHeader, BadFile> {
         let hot_reload = HotReload::of_file("client tokens", path, move |path| {
-            let bytes = read_secret(flag, path, "a file with a token")?;
-            let token = std::str::from_utf8(&bytes).map(str::trim).ok().filter(|token| !token.is_empty());
+            let text = read_secret_text(flag, path, "a file with a token")?;
+            let token = Some(text.trim()).filter(|token| !token.is_empty());
             let token = token.and_then(|token| header(&format!("Bearer {token}")));
             token.ok_or_else(|| BadFile::content(flag, path, "there is no token in it"))
         });
@@ -129,6 +127,24 @@ mod tests {
         assert!(with("work_dir").unwrap().is_none());
         assert_eq!(with("token_file").unwrap().unwrap().header(), "Bearer hush");
         assert!(with("credential").unwrap_err().to_string().starts_with("--credential="));
+    }
+
+    #[test]
+    fn a_byte_order_mark_is_no_part_of_a_credential() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let path = || file.path().to_owned();
+        let encodings: [fn(&str) -> Vec<u8>; 2] =
+            [|text| text.into(), |text| text.encode_utf16().flat_map(u16::to_le_bytes).collect()];
+
+        for encode in encodings {
+            fs::write(&file, encode("\u{feff}me hush\r\n")).unwrap();
+            assert_eq!(AuthHeader::of_credential("flag", path()).unwrap().header(), "Basic bWU6aHVzaA==");
+
+            fs::write(&file, encode("\u{feff}hush\r\n")).unwrap();
+            let login = AuthHeader::of_secret("flag", path(), "me".to_owned()).unwrap();
+            assert_eq!(login.header(), "Basic bWU6aHVzaA==");
+            assert_eq!(AuthHeader::of_token("flag", path()).unwrap().header(), "Bearer hush");
+        }
     }
 
     #[test]

@@ -58,7 +58,6 @@ impl Acls {
     /// # Errors
     /// All errors of the file.
     pub fn parse(text: &str) -> Result<(Acls, Vec<Remark>), Vec<Remark>> {
-        let text = text.trim_start_matches('\u{feff}');
         let file_error = |text: String| vec![Remark { place: String::new(), text }];
         let file =
             serde_json::from_str(text).map_err(|error| file_error(format!("invalid JSON: {error}")))?;
@@ -117,7 +116,7 @@ fn read_text(path: &str) -> Result<String, String> {
                 format!("can't be read: {source}")
             }
         })?;
-    String::from_utf8(bytes).map_err(|_| "expected JSON in UTF-8".to_owned())
+    plain_text::decode(&bytes).map_err(|why| why.to_string())
 }
 
 impl Reader {
