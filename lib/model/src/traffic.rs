@@ -61,7 +61,7 @@ crate::answers! {
         last_failure: String,
         /// Why `tepui status` reports that the app's requests fail; empty if it doesn't.
         failing: String,
-        /// False for earlier gateways, which never set `failing`.
+        /// Capability flag, always set: masters of level 1 read it. Delete it at level 3.
         is_judged: bool,
     }
 
@@ -89,7 +89,7 @@ crate::answers! {
         failing: String,
         /// The sum of the gateways' current [`AppReport::waiting`].
         waiting: u64,
-        /// False if the master or the app's last gateway is too old to set `failing`.
+        /// Whether a gateway has reported on the app, so that an empty `failing` means something.
         is_judged: bool,
     }
 

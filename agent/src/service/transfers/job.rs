@@ -28,7 +28,7 @@ const CHUNK_TIME: Duration = Duration::from_secs(10);
 /// The same for a move, whose stream pauses until the volume is sealed.
 const MOVE_CHUNK_TIME: Duration = Duration::from_millis(200);
 const MAX_FOLLOWERS: usize = 16;
-/// The start of every run. Those of earlier versions, which keep no receipts of installs, are only hexadecimal digits.
+/// The start of every run. It marks those whose installs leave receipts, which stored operations may lack.
 pub(super) const RUN_PREFIX: &str = "r";
 
 pub(crate) struct Job {

@@ -35,7 +35,6 @@ impl fmt::Display for Tmpfs {
         if let Some(bytes) = self.max_bytes {
             write!(f, ",size={bytes}")?;
         }
-        // Earlier agents refuse these options.
         if self.uid != 0 || self.gid != 0 {
             write!(f, ",uid={},gid={}", self.uid, self.gid)?;
         }

@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn advice_is_hidden_from_earlier_versions() {
+    fn advice_has_its_own_key() {
         let all = [Problem::advice, Problem::warning]
             .map(|new| new(ProblemKind::Unknown("kind".to_owned()), Subject::cluster(), "cause", ""));
         let list = ProblemList::from_iter(all);

@@ -54,7 +54,6 @@ struct AppHistory {
     last_failure: String,
     failing: Option<Failing>,
     waiting: BTreeMap<SocketAddr, Waiting>,
-    is_judged: bool,
 }
 
 /// A gateway's verdict on an app. Each report repeats it, so it lasts until that gateway's next one.
@@ -126,7 +125,6 @@ impl TrafficHistory {
                 lost = Some(time);
             }
             if let Some(history) = self.apps.get_mut(&app.path) {
-                history.is_judged = app.is_judged;
                 if app.waiting > 0 {
                     let waiting = Waiting { requests: app.waiting, report_number: report.number };
                     history.waiting.insert(report.gateway, waiting);
@@ -173,7 +171,7 @@ impl TrafficHistory {
                 waiting += u64::from(reported.requests);
             }
         }
-        AppTraffic { recent, hour, points, last_failure, failing, waiting, is_judged: app.is_judged }
+        AppTraffic { recent, hour, points, last_failure, failing, waiting, is_judged: true }
     }
 
     /// Whether a report is the last of its gateway, and recent.
@@ -349,10 +347,8 @@ mod tests {
     #[test]
     fn a_verdict_lasts_until_its_gateway_omits_it_or_falls_silent() {
         let mut fixture = Fixture::new();
-        let failing =
-            || vec![AppReport { failing: "it breaks".to_owned(), is_judged: true, ..successes("/web", 0) }];
+        let failing = || vec![AppReport { failing: "it breaks".to_owned(), ..successes("/web", 0) }];
         fixture.report(0, 1, 0, vec![successes("/web", 1)]);
-        assert!(!fixture.web(0).is_judged);
 
         fixture.report(65, 1, 1, failing());
         fixture.report(66, 2, 0, Vec::new());
