@@ -5,9 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use runtime::HostUser;
-use security::access::{
-    AccessPolicy, AccessRecord, Acls, Action, Grants, Object, Path, Restrictions, Rule, Subject,
-};
+use security::access::{AccessPolicy, AccessRecord, Acls, Action, Object, Path, Restrictions, Rule, Subject};
 
 /// A snapshot of the rules for the processes of one workload. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -42,9 +40,8 @@ impl Confinement {
 
     /// Whether any grant allows editing the workload, but not the path `ancestor`.
     pub(crate) fn has_editor_without(&self, ancestor: &str) -> bool {
-        let grants: &Grants = (*self.grants).as_ref();
         let ancestor = Path::of(ancestor);
-        grants.rows.iter().any(|row| row.edits_without(&self.path, &ancestor))
+        self.grants.rows.iter().any(|row| row.edits_without(&self.path, &ancestor))
     }
 
     /// When a team with this top-level path was last deleted; 0 if never.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use model::problems::{Problem, ProblemKind, Subject};
-use security::access::{self, AccessPolicy, AccessRecord, Acls, Grants};
+use security::access::{self, AccessPolicy, AccessRecord, Acls};
 use tokio::sync::watch;
 
 use super::{Confinement, Paths};
@@ -158,7 +158,7 @@ fn parse_acls(json: &str) -> Option<Arc<Acls>> {
 
 /// A record that gives no client any role, for when the real grants can't be read.
 fn no_grants() -> AccessRecord {
-    AccessRecord::without_policies(Grants { rows: Vec::new(), ..Grants::default() })
+    AccessRecord { rows: Vec::new(), ..AccessRecord::default() }
 }
 
 fn write(path: &Path, json: &[u8]) -> io::Result<()> {

@@ -11,7 +11,7 @@ use coordination::{RecordChange, StoreContents};
 use http::StatusCode;
 use model::CowMap;
 use sdk::grants::{GrantsCopy, UnknownGrants};
-use security::access::{AccessPolicy, AccessRecord, Check, Denied, Grants, PATH_LABEL, Rights, Subject};
+use security::access::{AccessPolicy, AccessRecord, Check, Denied, PATH_LABEL, Rights, Subject};
 use serving::Caller;
 use serving::audit::{self, AuditLog};
 use tokio::sync::mpsc;
@@ -64,8 +64,8 @@ impl Permissions {
     /// The client's rights right now; it has none while the grants are unknown.
     pub fn current_rights(&self, subject: Subject) -> Rights {
         let deny_all = |_| {
-            let grants = Grants { rows: Vec::new(), ..Grants::default() };
-            AccessPolicy { acls: None, grants: AccessRecord::without_policies(grants).into() }
+            let grants = AccessRecord { rows: Vec::new(), ..AccessRecord::default() };
+            AccessPolicy { acls: None, grants: grants.into() }
         };
         self.or_open(self.grants.current_access_policy()).unwrap_or_else(deny_all).rights(subject)
     }

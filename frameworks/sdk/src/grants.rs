@@ -207,12 +207,10 @@ fn is_kept(copy: &AccessRecord, master_record: &AccessRecord) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use security::access::Grants;
-
     use super::*;
 
     fn closed(version: u64) -> AccessRecord {
-        AccessRecord::without_policies(Grants { version, rows: Vec::new(), ..Grants::default() })
+        AccessRecord { version, rows: Vec::new(), ..AccessRecord::default() }
     }
 
     fn is_open(copy: &GrantsCopy) -> Option<bool> {

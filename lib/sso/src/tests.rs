@@ -11,7 +11,7 @@ use client::sso::read;
 use http::header::{AUTHORIZATION, HOST};
 use http::{HeaderMap, StatusCode, Uri};
 use http_client::HttpClient;
-use security::access::{AccessRecord, Grant, Grants, Path, Role};
+use security::access::{AccessRecord, Grant, Path, Role};
 use security::{GuardSettings, RequestGuard};
 use serde_json::{Value, json};
 use serving::Json;
@@ -89,7 +89,7 @@ async fn a_person_with_many_groups_signs_in_at_a_strict_provider() {
     flags.oidc_allow.set("group:group-7");
     flags.oidc_client_secret_file.set(secret.path().display());
     let grant = Grant { who: "team:group-400".parse().unwrap(), role: Role::View, path: Path::of("/") };
-    let grants = Arc::new(AccessRecord::without_policies(Grants { rows: vec![grant], ..Grants::default() }));
+    let grants = Arc::new(AccessRecord { rows: vec![grant], ..AccessRecord::default() });
     let master = start(
         routes(Settings::from_flags(&flags, secret.path().to_str()).unwrap().unwrap())
             .unwrap()

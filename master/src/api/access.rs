@@ -6,8 +6,8 @@ use std::time::Duration;
 use http::Method;
 use security::Caller;
 use security::access::{
-    AccessChange, AccessPolicy, AccessRecord, Action, Decision, Grants, Object, Path, PathPolicy, Role,
-    Subject, TokenChange, TokenScope, Who, allows,
+    AccessChange, AccessPolicy, AccessRecord, Action, Decision, Object, Path, PathPolicy, Role, Subject,
+    TokenChange, TokenScope, Who, allows,
 };
 use serde_json::{Value, json};
 use serving::refusals;
@@ -135,8 +135,7 @@ async fn wait_for_change(api: &Api, version: &str, connection: &ConnectionHandle
 fn copy(api: &Api, caller: &Caller) -> Result<AccessRecord, ErrorResponse> {
     let policy = api.policy();
     if caller.principal.is_none() && policy.grants.is_open() {
-        let grants = Grants { version: policy.grants.version, ..Grants::default() };
-        let mut open = AccessRecord::without_policies(grants);
+        let mut open = AccessRecord { version: policy.grants.version, ..AccessRecord::default() };
         open.policies.clone_from(&policy.grants.policies);
         open.team_records.clone_from(&policy.grants.team_records);
         if !api.guard.protects(READONLY) {
@@ -156,7 +155,7 @@ pub(super) fn visible(policy: &AccessPolicy, caller: &Caller) -> AccessRecord {
     record.tokens = Default::default();
     record.review = None;
     if !rights.may(Action::ViewGrants, &Object::cluster()) {
-        let Grants { rows, teams, .. } = &mut record.grants;
+        let AccessRecord { rows, teams, .. } = &mut record;
         rows.retain(|row| rights.may(Action::ViewGrants, &Object::at(row.path.clone())));
         let holders: BTreeSet<&Who> = rows.iter().map(|row| &row.who).collect();
         teams.retain(|name, _| holders.contains(&Who::Team(name.clone())));

@@ -167,9 +167,9 @@ pub async fn prepare_for_server(directory: &Path) -> Result<usize, RegistryTrans
     let mut state = store.lead(0).await?;
     state.owners.clear();
     let mut access = (*state.grants).clone();
-    if access.grants.is_open() {
-        access.grants.rows.retain(|row| row.who != security::access::Who::Everyone || !row.path.is_root());
-        access.grants.version += 1;
+    if access.is_open() {
+        access.rows.retain(|row| row.who != security::access::Who::Everyone || !row.path.is_root());
+        access.version += 1;
     }
     state.grants = access.into();
     store.replace(&state).await?;
@@ -387,7 +387,6 @@ fn checked(id: &str) -> Result<AgentId, String> {
 #[cfg(test)]
 mod tests {
     use coordination::FencedStoreError;
-    use security::access::Grants;
 
     use super::*;
     use crate::logic::{Network, NetworkMember, StoredVip, VipOwner, VipTable};
@@ -450,7 +449,7 @@ mod tests {
         };
         RegistryState {
             epoch: 17,
-            grants: AccessRecord::without_policies(Grants { version: 3, ..Grants::default() }).into(),
+            grants: AccessRecord { version: 3, ..AccessRecord::default() }.into(),
             admitted: [("a".into(), info("a")), ("b".into(), info("b"))].into(),
             unreachable: [("c".into(), Arc::new(lost))].into(),
             gone: [("d".into(), Timestamp::from_micros(-6))].into(),

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use coordination::{Session, ZooKeeperUrl};
 use security::RequestGuard;
-use security::access::{AccessPolicy, AccessRecord, Grant, Grants, Path, Role, Who};
+use security::access::{AccessPolicy, AccessRecord, Grant, Path, Role, Who};
 use tokio::sync::Mutex;
 
 use super::registry_grants;
@@ -51,7 +51,7 @@ impl StandbyGrants {
         }
         let viewers = || {
             let rows = vec![Grant { who: Who::Everyone, role: Role::View, path: Path::root() }];
-            Arc::new(AccessRecord::without_policies(Grants { rows, ..Grants::default() }))
+            Arc::new(AccessRecord { rows, ..AccessRecord::default() })
         };
         AccessPolicy { acls, grants: cached.clone().unwrap_or_else(viewers) }
     }

@@ -374,9 +374,7 @@ mod tests {
         let mut state =
             State { paths: [(container.clone(), Path::of("/bank/api"))].into(), ..State::default() };
         let mut is_isolated_by = |version, restored_at, has_policy: bool| {
-            let mut grants = AccessRecord::default();
-            grants.version = version;
-            grants.restored_at = restored_at;
+            let mut grants = AccessRecord { version, restored_at, ..AccessRecord::default() };
             if has_policy {
                 grants.policies.insert(Path::of("/bank"), Default::default());
             }

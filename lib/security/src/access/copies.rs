@@ -33,14 +33,14 @@ impl AccessRecord {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::{Grants, Path};
+    use crate::access::Path;
 
     fn open(version: u64) -> AccessRecord {
-        AccessRecord::without_policies(Grants { version, ..Grants::default() })
+        AccessRecord { version, ..AccessRecord::default() }
     }
 
     fn closed(version: u64) -> AccessRecord {
-        AccessRecord::without_policies(Grants { version, rows: Vec::new(), ..Grants::default() })
+        AccessRecord { version, rows: Vec::new(), ..AccessRecord::default() }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Roles that people, teams and tokens have at paths.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
@@ -128,37 +128,10 @@ impl fmt::Display for Grant {
     }
 }
 
-/// All grants and teams of a cluster. The default is what a cluster begins with: `everyone admin /`.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Grants {
-    /// Grows with each change.
-    pub version: u64,
-    /// At most one row for each pair of holder and path, in the order of paths.
-    #[serde(rename = "grants")]
-    pub rows: Vec<Grant>,
-    /// Members by team.
-    #[serde(default)]
-    pub teams: BTreeMap<String, BTreeSet<String>>,
-}
-
-impl Default for Grants {
-    fn default() -> Grants {
-        let open_grant = Grant { who: Who::Everyone, role: Role::Admin, path: Path::root() };
-        Grants { version: 0, rows: vec![open_grant], teams: BTreeMap::new() }
-    }
-}
-
-impl Grants {
+impl AccessRecord {
     /// Whether everyone is admin of the whole cluster, so that the grants restrict nothing.
     pub fn is_open(&self) -> bool {
         self.rows.iter().any(|row| row.who == Who::Everyone && row.role == Role::Admin && row.path.is_root())
-    }
-
-    /// These grants with `everyone admin /` again.
-    pub fn reopened(&self) -> Grants {
-        let others = self.rows.iter().filter(|row| row.who != Who::Everyone || !row.path.is_root());
-        let rows = Grants::default().rows.into_iter().chain(others.cloned()).collect();
-        Grants { version: self.version + 1, rows, teams: self.teams.clone() }
     }
 
     /// Whether a holder is this client, or includes it.
@@ -198,7 +171,9 @@ impl Grants {
 
     /// Whether `author` or one of the users in `logins` is an admin of the whole cluster by these grants.
     pub(super) fn has_admin(&self, author: &Subject, logins: &[String]) -> bool {
-        let policy = AccessPolicy { acls: None, grants: AccessRecord::without_policies(self.clone()).into() };
+        let grants =
+            AccessRecord { rows: self.rows.clone(), teams: self.teams.clone(), ..AccessRecord::default() };
+        let policy = AccessPolicy { acls: None, grants: grants.into() };
         let is_admin = |subject: &Subject| policy.may(subject, Action::ChangeGrants, &Object::cluster());
         is_admin(author) || logins.iter().any(|name| is_admin(&Subject::named(name)))
     }

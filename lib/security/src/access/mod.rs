@@ -1,6 +1,6 @@
 //! Permissions. One pure function, [`allows`], decides for all servers, and names the rule that decided.
 //!
-//! An [`AccessPolicy`] has two parts, and both must allow a request: Mesos' ACL file ([`Acls`]), and the [`Grants`] of
+//! An [`AccessPolicy`] has two parts, and both must allow a request: Mesos' ACL file ([`Acls`]), and the [`Grant`]s of
 //! `tepui access`, which give a [`Role`] at a [`Path`]. Each route of a server has a [`Check`].
 
 mod acl_file;
@@ -32,7 +32,7 @@ pub use acls::Acls;
 pub use actions::{Action, ActionRow, Check, Needs, ObjectKind};
 pub use decide::{AccessPolicy, Decision, Denied, Object, Reason, allows};
 pub use exemption::{TIME_ZONE_FILES, advise_exemption};
-pub use grants::{Grant, Grants, Role, Who};
+pub use grants::{Grant, Role, Who};
 pub use path::{PATH_LABEL, Path};
 pub use record::{AccessChange, AccessRecord};
 pub use restore::RestoreReview;

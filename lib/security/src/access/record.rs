@@ -1,12 +1,11 @@
 //! The record that `tepui access` and `tepui policy` change, and of which all servers keep a copy.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{Deref, DerefMut};
 
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Grant, Grants, Path, RestoreReview, Subject, TeamRecord, TokenChange, Tokens, Who, WorkloadPolicy,
+    Grant, Path, RestoreReview, Role, Subject, TeamRecord, TokenChange, Tokens, Who, WorkloadPolicy,
 };
 
 /// Maximum size of the record as JSON, in bytes. Each agent gets a copy at each change.
@@ -16,12 +15,17 @@ pub(super) fn json_size(value: &impl Serialize) -> usize {
     serde_json::to_vec(value).map_or(0, |json| json.len())
 }
 
-/// All grants, teams and workload policies of a cluster. Dereferences to its [`Grants`].
-#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
+/// All grants, teams and workload policies of a cluster. The default is what it begins with: `everyone admin /`.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct AccessRecord {
-    #[serde(flatten)]
-    pub grants: Grants,
+    /// Grows with each change.
+    pub version: u64,
+    /// At most one row for each pair of holder and path, in the order of paths.
+    #[serde(rename = "grants")]
+    pub rows: Vec<Grant>,
+    /// Members by team.
+    #[serde(default)]
+    pub teams: BTreeMap<String, BTreeSet<String>>,
     /// Workload policies by path.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub policies: BTreeMap<Path, WorkloadPolicy>,
@@ -104,35 +108,29 @@ impl AccessChange {
     }
 }
 
-impl Deref for AccessRecord {
-    type Target = Grants;
-
-    fn deref(&self) -> &Grants {
-        &self.grants
-    }
-}
-
-impl DerefMut for AccessRecord {
-    fn deref_mut(&mut self) -> &mut Grants {
-        &mut self.grants
-    }
-}
-
-impl AsRef<Grants> for AccessRecord {
-    fn as_ref(&self) -> &Grants {
-        &self.grants
+impl Default for AccessRecord {
+    fn default() -> AccessRecord {
+        let open_grant = Grant { who: Who::Everyone, role: Role::Admin, path: Path::root() };
+        AccessRecord { version: 0, rows: vec![open_grant], ..AccessRecord::closed() }
     }
 }
 
 impl AccessRecord {
-    /// A record that restricts no workload.
-    pub fn without_policies(grants: Grants) -> AccessRecord {
-        AccessRecord { grants, ..AccessRecord::default() }
-    }
-
     /// The first record of a cluster that starts closed: nobody has a grant.
     pub fn closed() -> AccessRecord {
-        AccessRecord::without_policies(Grants { version: 1, rows: Vec::new(), teams: BTreeMap::new() })
+        AccessRecord {
+            version: 1,
+            rows: Vec::new(),
+            teams: BTreeMap::new(),
+            policies: BTreeMap::new(),
+            unrestricted: BTreeSet::new(),
+            team_records: BTreeMap::new(),
+            deleted_teams: BTreeMap::new(),
+            guests: BTreeSet::new(),
+            tokens: Tokens::default(),
+            restored_at: None,
+            review: None,
+        }
     }
 
     pub fn to_json(&self) -> Vec<u8> {
@@ -147,7 +145,9 @@ impl AccessRecord {
 
     /// This record with `everyone admin /` again.
     pub fn reopened(&self) -> AccessRecord {
-        AccessRecord { grants: self.grants.reopened(), ..self.clone() }
+        let others = self.rows.iter().filter(|row| row.who != Who::Everyone || !row.path.is_root());
+        let rows = AccessRecord::default().rows.into_iter().chain(others.cloned()).collect();
+        AccessRecord { version: self.version + 1, rows, ..self.clone() }
     }
 
     /// The record after a change by `author`. `logins` are the names that can log in.

@@ -65,7 +65,7 @@ impl AccessRecord {
     /// Lowers or removes the grants and memberships that `copy` lacks, except those that were made after the restore.
     fn limit_to(&mut self, copy: &AccessRecord) {
         let Some(review) = &mut self.review else { return };
-        self.grants.rows.retain_mut(|row| {
+        self.rows.retain_mut(|row| {
             let role = copy.role_of_holder(row);
             if role >= Some(row.role) || review.granted.contains(&(row.who.clone(), row.path.clone())) {
                 return true;
@@ -75,7 +75,7 @@ impl AccessRecord {
             row.role = role.unwrap_or(row.role);
             role.is_some()
         });
-        self.grants.teams.retain(|team, members| {
+        self.teams.retain(|team, members| {
             members.retain(|user| {
                 let stays =
                     copy.has_member(team, user) || review.joined.contains(&(team.clone(), user.clone()));

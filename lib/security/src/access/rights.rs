@@ -2,7 +2,7 @@
 
 use model::problems::Problem;
 
-use super::{AccessPolicy, AccessRecord, Action, Denied, Grant, Grants, Object, Path, Role, Subject, Who};
+use super::{AccessPolicy, AccessRecord, Action, Denied, Grant, Object, Path, Role, Subject, Who};
 
 /// A client with its part of a policy. It gets the same decisions as by the whole policy, and faster.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -18,8 +18,7 @@ impl AccessPolicy {
         let subject_rows = all_grants.rows.iter().filter(|row| all_grants.includes(&row.who, &subject));
         // The rows are rewritten to `Everyone`, so that they match without the teams.
         let rows = subject_rows.map(|row| Grant { who: Who::Everyone, ..row.clone() }).collect();
-        let grants =
-            AccessRecord::without_policies(Grants { version: all_grants.version, rows, ..Grants::default() });
+        let grants = AccessRecord { version: all_grants.version, rows, ..AccessRecord::default() };
         Rights { policy: AccessPolicy { acls: self.acls.clone(), grants: grants.into() }, subject }
     }
 }

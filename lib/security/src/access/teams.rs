@@ -1,6 +1,6 @@
 //! The records of teams. A team's id tells it from earlier and later teams with the same name.
 //!
-//! Members are stored in [`Grants::teams`](super::Grants::teams), where servers of all versions look for them.
+//! Members are stored in [`AccessRecord::teams`].
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -93,7 +93,7 @@ impl AccessRecord {
 
     /// Adds a record with the id `NAME.SERIAL` for each team that lacks one, but has a grant and a policy at its own path.
     fn record_new_teams(&mut self, serial: u64) {
-        let restricted = self.grants.rows.iter().filter(|row| self.policies.contains_key(&row.path));
+        let restricted = self.rows.iter().filter(|row| self.policies.contains_key(&row.path));
         for name in restricted.filter_map(own_team) {
             let new = || TeamRecord { id: TeamId(format!("{name}.{serial:x}")) };
             self.team_records.entry(name.to_owned()).or_insert_with(new);
@@ -104,8 +104,8 @@ impl AccessRecord {
     pub(super) fn delete_team(&mut self, name: &str, now: Timestamp) {
         let path = Path::of(name);
         let holder = Who::Team(name.to_owned());
-        self.grants.rows.retain(|row| row.who != holder && !path.covers(&row.path));
-        self.grants.teams.remove(name);
+        self.rows.retain(|row| row.who != holder && !path.covers(&row.path));
+        self.teams.remove(name);
         self.policies.retain(|at, _| !path.covers(at));
         self.unrestricted.retain(|at| !path.covers(at));
         if self.team_records.remove(name).is_some() {
@@ -124,7 +124,7 @@ impl AccessRecord {
         if self.team_records.contains_key(name) {
             let path = Path::of(name);
             let members = self.teams.get(name).cloned().unwrap_or_default();
-            self.grants.rows.retain(|row| match &row.who {
+            self.rows.retain(|row| match &row.who {
                 Who::Name(user) if remove.contains(user) && path.covers(&row.path) => {
                     // This user had only a grant. `change_team` would refuse to remove a non-member.
                     if !members.contains(user) {
@@ -135,13 +135,13 @@ impl AccessRecord {
                 _ => true,
             });
         }
-        self.grants.change_team(name, add, &leaving_members)
+        self.change_team(name, add, &leaving_members)
     }
 
     /// Removes a user's grants and memberships, and the member lists that this leaves empty.
     pub(super) fn remove_user(&mut self, name: &str) {
-        self.grants.rows.retain(|row| !matches!(&row.who, Who::Name(user) if user == name));
-        self.grants.teams.retain(|_, members| {
+        self.rows.retain(|row| !matches!(&row.who, Who::Name(user) if user == name));
+        self.teams.retain(|_, members| {
             members.remove(name);
             !members.is_empty()
         });

@@ -123,7 +123,7 @@ mod tests {
     fn reader(subject: Subject) -> Result<Reader, ErrorResponse> {
         let rows = [("ops", "admin", "/"), ("anna", "admin", "/shop"), ("carl", "edit", "/shop")];
         let mut record = AccessRecord::closed();
-        record.grants.rows = rows
+        record.rows = rows
             .map(|(who, role, path)| json!({"who": who, "role": role, "path": path}))
             .map(|grant| serde_json::from_value(grant).unwrap())
             .into();

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::problems::{Problem, ProblemKind, Subject};
 use model::stacks::StackRecord;
 use routing::claims::{Claim, Kind, NameHolder, NameHolders};
-use security::access::{Grant, Grants, Path};
+use security::access::{Grant, Path};
 
 use super::table::{ClaimRow, ClaimTable, Source};
 use crate::logic::stacks::{self, StackTable};
@@ -107,7 +107,7 @@ pub(super) fn release(state: &mut State, name: &Claim, is_selected: &dyn Fn(&Pat
 
 /// Reports host names that are also used by a workload which a grant can edit without covering their stack or workload.
 pub(in crate::logic) fn shared_names(state: &State) -> Vec<Problem> {
-    let grants: &Grants = (*state.policy.grants).as_ref();
+    let grants = &state.policy.grants;
     let narrow_grants: Vec<&Grant> =
         grants.rows.iter().filter(|row| row.path.top_level() != row.path).collect();
     let teams: BTreeSet<Path> = narrow_grants.iter().map(|grant| grant.path.top_level()).collect();

@@ -4,7 +4,7 @@ use model::named_volumes::VolumePath;
 use model::problems::{Problem, ProblemKind, Subject};
 use model::project_files::is_project_volume;
 use model::volumes::{Origin, Presence, SCAN_REMEDY, VolumeRecord};
-use security::access::{Grant, Grants, Path};
+use security::access::{Grant, Path};
 
 use crate::logic::state::State;
 
@@ -67,7 +67,7 @@ fn unretired(path: &str, host: &str, is_diverged: bool) -> Problem {
 
 /// The volumes of stacks that a grant below the stack's path reaches.
 fn shared_volumes(state: &State) -> Vec<Problem> {
-    let grants: &Grants = (*state.policy.grants).as_ref();
+    let grants = &state.policy.grants;
     // A stack's path is at least a top-level one.
     let narrow_grants: Vec<&Grant> =
         grants.rows.iter().filter(|row| row.path.top_level() != row.path).collect();

@@ -1,6 +1,6 @@
 //! What users with the role `view` can download.
 
-use security::access::{AccessRecord, Grant, Grants, Role, Who};
+use security::access::{AccessRecord, Grant, Role, Who};
 
 use super::*;
 
@@ -10,9 +10,11 @@ const MOUNT: &str = "/v2/shop/web_files953833391";
 async fn status(server: &Server, user: &str, method: Method, path: &str) -> StatusCode {
     let grant =
         |name: &str, role| Grant { who: Who::Name(name.to_owned()), role, path: access::Path::of("shop") };
-    let grants =
-        Grants { rows: vec![grant("ed", Role::Edit), grant("vera", Role::View)], ..Grants::default() };
-    let grants = AccessRecord::without_policies(grants).into();
+    let grants = AccessRecord {
+        rows: vec![grant("ed", Role::Edit), grant("vera", Role::View)],
+        ..AccessRecord::default()
+    };
+    let grants = grants.into();
     *lock(&server.cluster.policy) = Some(AccessPolicy { acls: None, grants });
 
     let caller = Caller { principal: Some(user.to_owned()), ..Caller::default() };

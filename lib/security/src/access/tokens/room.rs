@@ -104,7 +104,7 @@ impl AccessRecord {
         let used: BTreeSet<(Who, Path)> =
             self.tokens.issued.values().filter_map(IssuedToken::grant_key).collect();
         let marked = std::mem::take(&mut self.tokens.grants);
-        self.grants.rows.retain(|row| {
+        self.rows.retain(|row| {
             let key = (row.who.clone(), row.path.clone());
             if !marked.contains(&key) {
                 return true;
