@@ -25,21 +25,17 @@ pub struct Status {
     pub storage: Storage,
     pub agents: Option<AgentCounts>,
     /// The servers, and then the agents.
-    #[serde(default)]
     pub hosts: Vec<HostVersion>,
     /// The certificate that expires first.
     pub next_certificate: Option<Certificate>,
     pub last_backup: Option<Backup>,
-    /// The critical problems as text. Earlier clients know only these, and exit with 1 if there are any.
+    /// The critical problems as text. Clients of 74e92c32f require the key.
     pub attention: Vec<String>,
     /// All problems that the user may see, critical ones first.
-    #[serde(default)]
     pub problems: Vec<Problem>,
     /// What is not protected, although nothing has failed.
-    #[serde(default)]
     pub advice: Vec<Problem>,
     /// Whether the status is limited to the user's own workloads.
-    #[serde(default)]
     pub is_restricted: bool,
     /// Set if the cluster is a rehearsal of a restore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -62,7 +58,7 @@ pub struct HostVersion {
     pub kind: HostKind,
     /// None for an agent that a new master knows only by name.
     pub address: Option<IpAddr>,
-    /// Such as `0.1.0 (1a2b3c4d5e6f)`; none if the host is down, or too old to tell.
+    /// Such as `0.1.0 (1a2b3c4d5e6f)`; none if the host is down, or has not reported it.
     pub version: Option<String>,
 }
 

@@ -90,12 +90,11 @@ fn send(flags: &Flags, request: &HttpRequest) -> Result<Value, CommandError> {
 /// Sends a request about grants, and returns its JSON answer, or an error that explains the status.
 async fn exchange(master: &Master, request: &HttpRequest) -> anyhow::Result<Value> {
     let answer = master.request(request).await?;
+    client::Error::check_route(&answer, "grants")?;
+
     let (from, message) = (&answer.from, visible(&answer.message()));
     match answer.status {
         StatusCode::OK => serde_json::from_slice(&answer.body).with_context(|| format!("{from}: not JSON")),
-        StatusCode::NOT_FOUND => {
-            bail!("the master at {from} is older than this command and has no grants")
-        }
         StatusCode::UNAUTHORIZED => bail!("{from}: {message}; give --credential or --token_file"),
         StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN | StatusCode::CONFLICT => bail!("{message}"),
         status => bail!("{} at {from}: {status} {message}", request.path),

@@ -20,8 +20,7 @@ use command_line::logging::Level;
 use command_line::print::{self, TextTable, visible};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use model::problems::ProblemKind;
-use model::problems::{Problem, Severity, Subject};
+use model::problems::{Problem, Severity};
 use model::time::rounded_duration;
 use serde_json::json;
 
@@ -74,15 +73,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         return test_receivers(&cluster, as_json);
     }
 
-    let mut status = block_on(async { Box::pin(fetch(&cluster, &flags)).await.map_err(failed) })?;
-    if status.problems.is_empty() {
-        // Earlier servers send only the texts.
-        let problem = |text: &String| {
-            Problem::critical(ProblemKind::Unknown("other".to_owned()), Subject::cluster(), text, "")
-        };
-        status.problems = status.attention.iter().map(problem).collect();
-    }
-
+    let status = block_on(async { Box::pin(fetch(&cluster, &flags)).await.map_err(failed) })?;
     print::result(as_json, &json!(status), &screen(&status)).map_err(failed)?;
     Ok(exit_code(&status.problems, is_strict))
 }
@@ -218,9 +209,6 @@ fn summary(status: &Status) -> Vec<String> {
 
 /// One line for each version, with its hosts. The unknown one comes last.
 fn versions(status: &Status) -> Vec<String> {
-    if status.hosts.is_empty() {
-        return vec!["unknown; the server that has answered is too old to tell".to_owned()];
-    }
     let mut hosts_by_version = BTreeMap::<Reverse<Option<&str>>, Vec<&str>>::new();
     for host in &status.hosts {
         hosts_by_version.entry(Reverse(host.version.as_deref())).or_default().push(&host.name);

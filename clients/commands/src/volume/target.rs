@@ -102,8 +102,7 @@ async fn choose_line(session: &CommandSession<'_>, prefix: &str) -> anyhow::Resu
     if prefix.eq_ignore_ascii_case(NO_LINE) {
         return session.post(json!({"line": NO_LINE})).await.map(drop);
     }
-    let lines =
-        Box::pin(scan(session)).await?.lines.context("the agents are too old for --line; upgrade them")?;
+    let lines = Box::pin(scan(session)).await?.lines.unwrap_or_default();
     let matches: Vec<&LineSummary> =
         lines.iter().filter(|line| line.id.starts_with(&prefix.to_ascii_lowercase())).collect();
     let [line] = matches[..] else {
@@ -193,7 +192,6 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         if target.is_some()
             && let Some(passphrase) = &cluster_passphrase
         {
-            session.require_current_master()?;
             change["target"]["cluster_passphrase"] = json!(passphrase);
         }
 

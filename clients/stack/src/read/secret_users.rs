@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use api::secret_users::{DEFINITIONS_PATH, Definitions, INVENTORY_PATH, Inventory, SecretUsers};
 use client::{Master, SchedulerClient};
-use http::{Method, StatusCode};
+use http::Method;
 use tokio::time::timeout;
 
 const SCHEDULER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -29,7 +29,6 @@ impl Scheduler<'_> {
             bail!("{name} doesn't answer");
         };
         let response = response?;
-        ensure!(response.status != StatusCode::NOT_FOUND, "{name} runs an earlier version");
         ensure!(response.status.is_success(), "{name} answers {} {}", response.status, response.message());
         Ok(client.parse(&response)?)
     }

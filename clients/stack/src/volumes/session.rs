@@ -29,16 +29,12 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 pub const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 
-const OLDER_MASTER: &str = "the leading master is older than this command; upgrade it";
-
 /// Starts to listen for the user's requests to cancel an operation, such as Ctrl-C.
 pub type Interrupts = fn() -> anyhow::Result<LocalBoxStream<'static, ()>>;
 
 pub struct Session {
     pub marathon: Marathon,
     pub backups: BackupOverview,
-    /// Whether the leader carries out moves and restores.
-    has_operations: bool,
     pub masters: Masters,
     leader: RefCell<Master>,
     pub(super) interrupts: Interrupts,
@@ -95,10 +91,8 @@ impl Session {
         interrupts: Interrupts,
     ) -> anyhow::Result<Session> {
         let master = masters.leader().await?;
-        let list = Records::fetch_complete(&master).await?.list;
-        let has_operations = list.operations.is_some();
-        let backups = list.backups.context(OLDER_MASTER)?;
-        Ok(Session { interrupts, marathon, backups, has_operations, masters, leader: RefCell::new(master) })
+        let backups = Records::fetch_complete(&master).await?.list.backups.unwrap_or_default();
+        Ok(Session { interrupts, marathon, backups, masters, leader: RefCell::new(master) })
     }
 
     pub fn master(&self) -> Master {
@@ -153,11 +147,6 @@ impl Session {
             done.pause_secs
         );
         Ok((done, visible(&text)))
-    }
-
-    /// Fails if the leading master is too old to carry out moves and restores.
-    pub fn require_current_master(&self) -> anyhow::Result<()> {
-        self.has_operations.then_some(()).context(OLDER_MASTER)
     }
 
     pub async fn read(&self, path: String) -> anyhow::Result<Bytes> {

@@ -11,7 +11,6 @@ use client::status::AgentCounts;
 use cluster::{ClusterView, Ensemble, Handle, HostInfo, Server};
 use coordination::HostPort;
 use ensemble::EnsembleStatus;
-use http::StatusCode;
 use model::overview::{Agent, Agents};
 use model::problems::{PROBLEMS_PATH, Problem, ProblemList};
 use sdk::http::{HttpClient, HttpRequest, HttpResponse};
@@ -37,7 +36,7 @@ pub(super) struct Probe {
     /// Its metrics, or why there are none.
     pub(super) metrics: Result<Metrics, String>,
     pub(super) listing: Listing,
-    /// The version of tepui. Only the cluster service tells it, and earlier ones don't.
+    /// The version of tepui. Only the cluster service tells it.
     pub(super) version: Option<String>,
 }
 
@@ -45,8 +44,6 @@ pub(super) struct Probe {
 #[derive(Debug)]
 pub(super) enum Listing {
     Listed(Vec<Problem>),
-    /// The server runs a version without such lists.
-    Unsupported,
     Failed(String),
 }
 
@@ -201,34 +198,18 @@ fn listing_with_clock_skew(body: Value, this_server: IpAddr) -> anyhow::Result<L
     let peer = format!("that of the server {this_server}");
     let skew = body["time"].as_u64().and_then(|time| Problem::clock_skew(time, authority::now(), &peer));
 
-    let mut listing = parse_listing(body)?;
+    let mut problems = serde_json::from_value::<ProblemList>(body)?.problems;
     // The server's agent may have reported the skew already.
-    if let Listing::Listed(problems) = &mut listing
-        && let Some(skew) = skew
+    if let Some(skew) = skew
         && problems.iter().all(|problem| problem.kind != skew.kind)
     {
         problems.push(skew);
     }
-    Ok(listing)
+    Ok(Listing::Listed(problems))
 }
 
-/// Fetches JSON. Returns `Value::Null` if the server's version lacks the route.
 pub(super) async fn fetch_json(http: &HttpClient, address: &HostPort, path: &str) -> anyhow::Result<Value> {
-    let request = HttpRequest { timeout: PROBE_TIMEOUT, ..HttpRequest::get(path) };
-    let response = http.send_request(address, &request).await?;
-    if response.status == StatusCode::NOT_FOUND {
-        return Ok(Value::Null);
-    }
-    ensure!(response.status.is_success(), "{} {}", response.status, response.message());
-    Ok(serde_json::from_slice(&response.body)?)
-}
-
-fn parse_listing(body: Value) -> serde_json::Result<Listing> {
-    // Older masters respond to any path below `/overview` with that page.
-    if body.get("problems").is_none() {
-        return Ok(Listing::Unsupported);
-    }
-    Ok(Listing::Listed(serde_json::from_value::<ProblemList>(body)?.problems))
+    Ok(serde_json::from_slice(&get(http, address, path).await?.body)?)
 }
 
 async fn get(http: &HttpClient, address: &HostPort, path: &str) -> anyhow::Result<HttpResponse> {
@@ -245,18 +226,4 @@ pub(super) fn parse(text: &str) -> Metrics {
         Some((name.to_owned(), value.parse().ok()?))
     };
     text.lines().filter_map(sample).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::{Listing, parse_listing};
-
-    #[test]
-    fn overview_of_an_older_master_is_no_failure() {
-        assert!(matches!(parse_listing(json!({"agents": {}})), Ok(Listing::Unsupported)));
-        assert!(matches!(parse_listing(json!({"problems": []})), Ok(Listing::Listed(_))));
-        assert!(parse_listing(json!({"problems": 1})).is_err());
-    }
 }

@@ -173,7 +173,6 @@ fn of_component(facts: &Facts, server: &Server, probe: &Probe) -> Vec<Problem> {
 
     let mut problems = match &probe.listing {
         Listing::Listed(_) => listed_by(facts, probe),
-        Listing::Unsupported => of_earlier_version(facts, server, probe.component),
         Listing::Failed(why) => {
             let cause = format!("{component} doesn't list its problems ({why})");
             vec![critical(ProblemKind::ListIncomplete, cause, &format!("try again, and see {LOG} there"))]
@@ -223,23 +222,6 @@ fn is_relayed(facts: &Facts, agent: &Agent, problem: &Problem) -> bool {
     relayed.iter().any(|other| {
         other.kind == problem.kind && other.path == problem.path && other.agent_id.as_ref() == Some(&agent.id)
     })
-}
-
-/// The problems of a component that is too old to list them. A rolling upgrade waits for the status after each host, so
-/// agents that are down must be reported under such a master too.
-fn of_earlier_version(facts: &Facts, server: &Server, component: Component) -> Vec<Problem> {
-    let mut problems = Vec::new();
-    if component == Component::Master {
-        for agent in facts.agents.iter().flatten() {
-            if let Some(cause) = &agent.problem {
-                let subject = Subject::new("agent", &agent.hostname);
-                problems.push(Problem::critical(ProblemKind::AgentNotReady, subject, cause, "see its log"));
-            }
-        }
-    }
-    let cause = "it runs an earlier version, which doesn't list all problems";
-    problems.push(Problem::warning(ProblemKind::ListIncomplete, subject_of(server), cause, "upgrade it"));
-    problems
 }
 
 /// Reports missing leaders. A missing master is reported alone, since the others depend on it or on the same storage.

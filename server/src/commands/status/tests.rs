@@ -225,10 +225,13 @@ fn agent_problems_fit_one_screen() {
     assert_attention(&facts, NOW, &["h9: it has joined from 10.0.0.9 but is not registered"]);
     let lost = |n| Agent { state: "unreachable".to_owned(), problem: Some("lost".to_owned()), ..agent(n) };
     facts.agents = Some((9..109).map(lost).collect());
-    probe(&mut facts, 1, Component::Master).listing = Listing::Unsupported;
+    let down = |n| {
+        let subject = Subject::new("agent", format!("a{n}"));
+        Problem::critical(ProblemKind::AgentNotReady, subject, "lost", "see its log")
+    };
+    probe(&mut facts, 1, Component::Master).listing = Listing::Listed((9..109).map(down).collect());
     let shown = screen(&status(&facts, &Reader::Operator, NOW));
     assert!(shown.lines().count() < 30 && shown.contains("- 90 more of this kind"), "{shown}");
-    assert!(shown.contains("Warnings:\n- server m1 (10.0.0.1): it runs an earlier version"), "{shown}");
 }
 
 #[test]
