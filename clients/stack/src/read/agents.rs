@@ -104,7 +104,7 @@ async fn list_all(master: &Master) -> client::Result<Vec<Agent>> {
     Ok([list.slaves, list.recovered_slaves, list.lost_slaves].concat())
 }
 
-/// The ids of the agents that the master doesn't hear from. Empty if the master is too old to report them.
+/// The ids of the agents that the master doesn't hear from. Empty under Mesos, which doesn't report them.
 pub(super) async fn list_down(master: &Master) -> client::Result<Vec<String>> {
     let list = master.get::<VolumeList>("/volumes?path=/").await.if_available()?;
     Ok(list.into_iter().flat_map(|list| list.down).collect())

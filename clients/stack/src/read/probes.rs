@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::admission::{Needs, Refusal};
 use api::secret_users::SecretUsers;
-use client::{
-    Agent, ClaimList, Error, Marathon, Master, Optional as _, Permissions, StackStatus, Vips, escape,
-};
+use client::{Agent, ClaimList, Marathon, Master, Permissions, Vips, escape};
 use model::services::{MAX_CHECKED_PORTS, PortReport};
 use model::stacks::HostPath;
+use routing::default_route::IngressInfo;
 
 use super::agents::{self, ask_each};
 use super::feed::Feed;
@@ -17,7 +16,7 @@ use super::{capacity, in_place, trashed};
 use crate::Clients;
 use crate::logic::network::default_route::owner_of;
 use crate::logic::planner::facts::Facts;
-use crate::logic::planner::probes::{Addresses, ByAgent, ClaimRights, Ingress, PortReports, Probe};
+use crate::logic::planner::probes::{Addresses, ByAgent, ClaimRights, PortReports, Probe};
 use crate::logic::volumes::records::Records;
 use crate::progress::warn_if_unknown;
 
@@ -51,11 +50,6 @@ pub async fn answer(clients: &Clients, facts: &mut Facts, probe: Probe) -> anyho
         Probe::Addresses => facts.probes.addresses = Some(addresses(master, facts).await?),
         Probe::Apps => facts.probes.apps = Some(Feed::new(marathon, &facts.name).next().await?.apps),
         Probe::Capacity(scope) => facts.probes.capacity = Some(capacity::fetch(master, &scope).await?),
-        Probe::ReplicaSupport => {
-            // This route was added together with replica numbers.
-            let status = marathon.get::<StackStatus>("/overview/stack?apps=false").await.if_supported()?;
-            facts.probes.supports_replicas = Some(status.is_some());
-        }
         Probe::Volumes => {
             // Only notes depend on these records, and they claim nothing about untracked ones.
             let records = warn_if_unknown("the existing and deleted volumes", Records::fetch(master).await);
@@ -114,19 +108,13 @@ fn by_id<T>(answers: Vec<(&Agent, T)>) -> ByAgent<T> {
     answers.into_iter().map(|(agent, answer)| (agent.id.clone(), answer)).collect()
 }
 
-async fn ingress(marathon: &Marathon, stack: &str) -> client::Result<Ingress> {
+async fn ingress(marathon: &Marathon, stack: &str) -> client::Result<IngressInfo> {
     let owner = escape(owner_of(stack).as_str());
-    match marathon.get(&format!("/overview/addresses?default_route={owner}")).await {
-        // An older Marathon looks for an app, and rejects its empty id.
-        Err(Error::Refused { status, .. }) if matches!(status.as_u16(), 400 | 422) => {
-            Ok(Ingress::Unsupported)
-        }
-        answer => Ok(answer.if_available()?.map_or(Ingress::Unsupported, Ingress::Known)),
-    }
+    marathon.get(&format!("/overview/addresses?default_route={owner}")).await
 }
 
 async fn claim_rights(master: &Master, facts: &Facts) -> client::Result<ClaimRights> {
-    let has_teams = matches!(&facts.probes.ingress, Some(Ingress::Known(ingress)) if ingress.has_teams);
+    let has_teams = facts.probes.ingress.as_ref().is_some_and(|ingress| ingress.has_teams);
     let list = if has_teams { master.get("/claims").await? } else { ClaimList::default() };
 
     let is_admin = may_edit(master, "/").await?;

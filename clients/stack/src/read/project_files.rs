@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use anyhow::Context as _;
 use client::{Agent, Master, json_request, parse};
-use http::StatusCode;
 use model::project_files::{CopiedFiles, Listing};
 
 use crate::Clients;
@@ -77,7 +76,6 @@ pub async fn request<T: client::Response>(
     let request = json_request(&path, &serde_json::to_value(listing)?);
     let reply = master.client_for(agent)?.send(&request).await?;
     let host = &agent.hostname;
-    anyhow::ensure!(reply.status != StatusCode::BAD_REQUEST, "{host} is too old for that; upgrade it");
-    anyhow::ensure!(reply.status.is_success(), "{host} responded with {}", reply.status);
+    anyhow::ensure!(reply.status.is_success(), "{host} responded with {} {}", reply.status, reply.message());
     Ok(parse(&reply.body)?)
 }

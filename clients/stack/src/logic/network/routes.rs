@@ -46,11 +46,7 @@ pub fn check(plan: &Plan, snapshot: &Snapshot, findings: &mut Findings) {
             findings.add_lasting_note(object.location.problem(format!("{key}: {remark}")));
         }
 
-        let problem = mistakes
-            .get(&key)
-            .cloned()
-            .or_else(|| find_unsupported(&key, &before, &after, findings.route_warnings.values()));
-        if let Some(problem) = problem {
+        if let Some(problem) = mistakes.get(&key) {
             // The error replaces the dry run's warning.
             findings.warnings.retain(|warning| {
                 let why =
@@ -157,29 +153,6 @@ fn closed_route<'a>(warning: &'a RouteWarning, key: &Key) -> Option<&'a str> {
         RouteWarning::Closed { app, problem } if *app == key.id => Some(problem),
         _ => None,
     }
-}
-
-/// A middleware that only older servers reject, if the workload changes an open route. They name it in the `warnings` of
-/// their dry run.
-fn find_unsupported<'a>(
-    key: &Key,
-    before: &Routes,
-    after: &Routes,
-    warnings: impl IntoIterator<Item = &'a RouteWarning>,
-) -> Option<String> {
-    let known = problems(after, key);
-    let problem = warnings.into_iter().find_map(|warning| {
-        let problem = closed_route(warning, key)?;
-        let (router, _) = problem.split_once(": middleware ")?;
-        let is_known = known.iter().any(|other| other.starts_with(&format!("{router}: ")));
-        (!is_known).then_some(problem)
-    })?;
-    let old_routes: Vec<_> = before.values().flatten().map(Exposures::by_address).collect();
-    let changes_open_route = after.get(key)?.iter().flat_map(Exposures::by_address).any(|(address, new)| {
-        let mut old = old_routes.iter().filter_map(|routes| routes.get(&address)).peekable();
-        old.peek().is_some() && old.all(|old| old.options.closed_by.is_none() && old.options != new.options)
-    });
-    changes_open_route.then(|| format!("{problem}, or upgrade the servers first"))
 }
 
 /// The routes of each workload: one item for an app, and one for each container of a pod.
@@ -402,23 +375,6 @@ mod tests {
         ] {
             assert_eq!(refused(&site, &json!({"web": labels})), "", "{labels}");
         }
-    }
-
-    #[test]
-    fn a_middleware_that_older_servers_reject_is_refused() {
-        let key = Key::new(Kind::App, "web");
-        let problem = "traefik.http.routers.web: middleware m: basicauth is not supported".to_owned();
-        let warnings = [RouteWarning::Closed { app: key.id.clone(), problem }];
-        let users = "ann:$apr1$saltsalt$6BwcdpRros16.J9J/tHRr/";
-        let login = json!({"web": {RULE: SITE, MIDDLEWARES: "m", "traefik.http.middlewares.m.basicauth.users": users}});
-        let is_refused = |before: &Value, warnings: &[RouteWarning]| {
-            find_unsupported(&key, &stack(before), &stack(&login), warnings).is_some()
-        };
-        let site = json!({"web": {RULE: SITE}});
-        assert!(is_refused(&site, &warnings));
-        assert!(
-            !is_refused(&site, &[]) && !is_refused(&login, &warnings) && !is_refused(&json!({}), &warnings)
-        );
     }
 
     #[test]

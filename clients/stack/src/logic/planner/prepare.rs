@@ -45,9 +45,7 @@ use crate::logic::network::{
 };
 use crate::logic::placement::hosts::Hosts;
 use crate::logic::placement::{self, capacity, requirements};
-use crate::logic::volumes::{
-    namesakes, renames, replica_volumes, schedules, shared_paths, succession, volume_owners,
-};
+use crate::logic::volumes::{namesakes, renames, schedules, shared_paths, succession, volume_owners};
 
 /// Makes the plan, and runs all checks on it.
 pub fn plan(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Findings)> {
@@ -94,7 +92,6 @@ pub fn plan(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Fi
     privileges::check(facts, &plan, &mut findings)?;
     inputs::check(facts, source.project(), &mut plan, &options, &mut findings);
     capacity::check(facts, &plan, &mut findings)?;
-    replica_volumes::check_scheduler(facts, &plan, &mut findings)?;
     outdated_secrets::check_newer(facts, &plan, &mut findings)?;
     mount_points::check(&plan.stack, &mut findings);
     separate_jobs::note(&plan, &facts.snapshot, &mut findings);
@@ -110,7 +107,9 @@ pub fn plan(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Fi
     if let Some(mounts) = &plan.stack.mounts {
         plan.settings.mounts.clone_from(mounts);
     }
-    plan.schedules = schedules::plan(&plan.stack, records.list.backups.as_ref(), &mut findings);
+    if let Some(backups) = &records.list.backups {
+        plan.schedules = schedules::plan(&plan.stack, backups, &mut findings);
+    }
     for volume in plan.stack.placement_sets.iter().flat_map(|set| &set.volumes) {
         if volume.external {
             plan.settings.volumes.remove(&volume.path);

@@ -35,7 +35,6 @@ pub enum Probe {
     Apps,
     /// With the shares of the workloads below this path.
     Capacity(String),
-    ReplicaSupport,
     Volumes,
     Agents,
     Trash(BTreeSet<String>),
@@ -50,22 +49,15 @@ pub struct Probes {
     pub docker_writers: Asked<Vec<String>, BTreeMap<String, String>>,
     pub copies_with_data: Asked<BTreeSet<String>, BTreeSet<String>>,
     pub admission: Asked<Vec<Needs>, ByAgent<Vec<Vec<Refusal>>>>,
-    pub ingress: Option<Ingress>,
+    pub ingress: Option<IngressInfo>,
     pub claim_rights: Option<ClaimRights>,
     pub addresses: Option<Addresses>,
     pub apps: Option<Vec<App>>,
     pub capacity: Option<Capacity>,
-    pub supports_replicas: Option<bool>,
     pub volumes: Option<Records>,
     pub agents: Option<Vec<AgentState>>,
     pub trash: Asked<BTreeSet<String>, BTreeMap<String, TrashedCopy>>,
     pub secret_users: Option<SecretUsers>,
-}
-
-pub enum Ingress {
-    Known(IngressInfo),
-    /// Marathon is too old for default routes.
-    Unsupported,
 }
 
 /// Who has the cluster's names, and whether the user may take them.
@@ -123,7 +115,7 @@ impl Facts {
         Ok(self.probes.admission.get(&needs).ok_or(Probe::Admission(needs))?)
     }
 
-    pub fn ingress(&self) -> Step<&Ingress> {
+    pub fn ingress(&self) -> Step<&IngressInfo> {
         Ok(self.probes.ingress.as_ref().ok_or(Probe::Ingress)?)
     }
 
@@ -151,11 +143,6 @@ impl Facts {
         let scope = if is_contained { format!("/{}", self.name) } else { "/".to_owned() };
 
         Ok(self.probes.capacity.as_ref().ok_or(Probe::Capacity(scope))?)
-    }
-
-    /// Whether Marathon numbers replicas.
-    pub fn supports_replicas(&self) -> Step<bool> {
-        Ok(self.probes.supports_replicas.ok_or(Probe::ReplicaSupport)?)
     }
 
     /// The named volumes, also for a stack that didn't need them from the start.

@@ -13,7 +13,7 @@ use super::findings::Findings;
 use super::options::Options;
 use super::plan::Plan;
 use super::prepare;
-use super::probes::{Addresses, Ingress, Probe};
+use super::probes::{Addresses, Probe};
 use super::snapshot::{Deployed, Key};
 use super::source::Source;
 use crate::fixtures;
@@ -155,9 +155,8 @@ impl Cluster {
                     Probe::Addresses => {
                         probes.addresses = Some(Addresses { vip_range: String::new(), agents: Vec::new() });
                     }
-                    Probe::Ingress => probes.ingress = Some(Ingress::Known(Default::default())),
+                    Probe::Ingress => probes.ingress = Some(Default::default()),
                     Probe::Ports(question) => probes.ports.insert(question, Vec::new()),
-                    Probe::ReplicaSupport => probes.supports_replicas = Some(true),
                     Probe::Apps => probes.apps = Some(Vec::new()),
                     Probe::Capacity(_) => probes.capacity = Some(Default::default()),
                     other => panic!("unexpected {other:?}"),

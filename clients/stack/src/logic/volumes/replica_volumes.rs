@@ -6,9 +6,7 @@ use model::replicas::{for_replica, replica_of};
 use model::volumes::{Obstacle, VolumeMap, VolumeRecord};
 
 use crate::logic::planner::agents::AgentState;
-use crate::logic::planner::facts::{Facts, Step};
 use crate::logic::planner::findings::Findings;
-use crate::logic::planner::plan::Plan;
 use crate::logic::planner::snapshot::Snapshot;
 
 /// The recorded volumes that an app's replicas would mount.
@@ -74,27 +72,6 @@ pub fn check(
         }
     }
     given_up
-}
-
-/// Refuses to send apps with per-replica volumes to an older Marathon, which would give all replicas the volumes of the first.
-pub fn check_scheduler(facts: &Facts, plan: &Plan, findings: &mut Findings) -> Step<()> {
-    let has_replica_volumes =
-        |app: &Object| app.definition.named_volumes().iter().any(|path| replica_of(path).is_some());
-    // After a rejected dry run, the plan shows no change.
-    let is_rejected = !findings.errors.is_empty();
-    let Some((app, _)) =
-        plan.steps().find(|(app, action)| (action.is_change() || is_rejected) && has_replica_volumes(app))
-    else {
-        return Ok(());
-    };
-
-    if !facts.supports_replicas()? {
-        findings.errors.push(app.location.problem(format!(
-            "{} needs a volume for each replica, and Marathon's leader is too old for that; upgrade all servers first",
-            app.id
-        )));
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -17,19 +17,8 @@ pub struct ScheduleChange {
 }
 
 /// The changes of the backup schedules. A schedule that was set by hand is replaced only by one from the files, and never
-/// removed. `overview` is `None` if the master is too old for backups.
-pub fn plan(
-    stack: &Stack,
-    overview: Option<&BackupOverview>,
-    findings: &mut Findings,
-) -> Vec<ScheduleChange> {
-    let first_location =
-        stack.volumes.values().find(|volume| volume.backup.is_some()).map(|volume| &volume.location);
-    let Some(overview) = overview else {
-        let why = "x-tepui-backup needs a newer master; upgrade the cluster";
-        findings.errors.extend(first_location.map(|at| at.problem(why.to_owned())));
-        return Vec::new();
-    };
+/// removed.
+pub fn plan(stack: &Stack, overview: &BackupOverview, findings: &mut Findings) -> Vec<ScheduleChange> {
     if overview.target.is_none() {
         report_missing_target(stack, overview, findings);
     }
@@ -88,7 +77,7 @@ mod tests {
         let stack = Stack { volumes: [("/a".to_owned(), volume)].into(), ..Stack::default() };
         let losses = |overview: &BackupOverview| {
             let mut findings = Findings::default();
-            plan(&stack, Some(overview), &mut findings);
+            plan(&stack, overview, &mut findings);
             findings.losses.len()
         };
 
@@ -116,9 +105,7 @@ mod tests {
             stack.volumes.insert("/a".to_owned(), volume);
             let mut known = BackupOverview::default();
             known.schedules.extend(old.map(|old| ("/a".to_owned(), old)));
-            plan(&stack, Some(&known), &mut Findings::default())
-                .pop()
-                .map(|change| change.describe().remove(0))
+            plan(&stack, &known, &mut Findings::default()).pop().map(|change| change.describe().remove(0))
         });
         assert_eq!(signs, [Some('+'), Some('~'), Some('-'), None, None]);
     }

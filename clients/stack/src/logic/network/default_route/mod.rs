@@ -24,11 +24,7 @@ use crate::logic::planner::facts::{Facts, Step};
 use crate::logic::planner::findings::Findings;
 use crate::logic::planner::options::Options;
 use crate::logic::planner::plan::Plan;
-use crate::logic::planner::probes::Ingress;
 use crate::logic::planner::snapshot::{Deployed, Snapshot};
-
-/// The ports that the ingress has by default.
-const USUAL_PORTS: [u16; 2] = [80, 443];
 
 /// A TCP port that an app publishes.
 #[derive(Clone, Copy)]
@@ -230,10 +226,7 @@ pub fn assign(
         services.insert(id, name);
     }
 
-    let Ingress::Known(ingress) = facts.ingress()? else {
-        note_old_leader(stack, snapshot, options, &services, findings);
-        return Ok(Assignment::default());
-    };
+    let ingress = facts.ingress()?;
     if !ports.iter().any(|port| ingress.ports.contains(&port.number)) {
         return Ok(Assignment::default());
     }
@@ -250,38 +243,6 @@ pub fn assign(
         may_edit_owner: rights.may_edit_owner,
     };
     Ok(Chooser { standing, snapshot, options, services }.choose(stack, findings))
-}
-
-/// Warns about the services that would get a default route from a newer Marathon. `services` are as in [`Chooser`].
-fn note_old_leader(
-    stack: &Stack,
-    snapshot: &Snapshot,
-    options: &Options,
-    services: &BTreeMap<String, &str>,
-    findings: &mut Findings,
-) {
-    for app in &stack.objects {
-        let Some(service) = services.get(&app.id) else { continue };
-        let mut ports = Vec::new();
-        for port in tcp_ports(&app.definition) {
-            if USUAL_PORTS.contains(&port.number)
-                && !port.has_address
-                && !has_label(&app.definition, port.number)
-            {
-                ports.push(port.number);
-            }
-        }
-
-        if !ports.is_empty() && (snapshot.find(app).is_none() || options.selection.recreates(service)) {
-            findings.notes.push(app.location.problem(format!(
-                "{}: traffic on {} of the ingress doesn't reach it, because the leading server is too old for default \
-                 routes; upgrade the servers, and then run {}",
-                app.id,
-                name_ports(&ports),
-                recreate_command(stack, service)
-            )));
-        }
-    }
 }
 
 /// The command that replaces a service, in backticks. It names the stack, which need not be the project's default.

@@ -13,7 +13,6 @@ use crate::logic::planner::facts::{Facts, Step};
 use crate::logic::planner::findings::Findings;
 use crate::logic::planner::losses::LossKind;
 use crate::logic::planner::plan::Plan;
-use crate::logic::planner::probes::Ingress;
 use crate::logic::planner::snapshot::Snapshot;
 
 /// What a new route takes from a default route, besides the requests that it matches.
@@ -32,9 +31,7 @@ pub fn check(facts: &Facts, plan: &Plan, findings: &mut Findings) -> Step<()> {
     let selected = plan.stack.objects.iter().filter(|object| !plan.skipped.contains(&object.id));
 
     for (object, loss) in find_losses(&selected.collect::<Vec<_>>(), snapshot) {
-        if let Ingress::Known(ingress) = facts.ingress()?
-            && let Some(text) = describe(&loss, ingress, &plan.stack.name, snapshot)
-        {
+        if let Some(text) = describe(&loss, facts.ingress()?, &plan.stack.name, snapshot) {
             let problem = object.location.problem(format!("{}: {text}", object.id));
             match loss {
                 Loss::AllHttps => findings.add_loss(LossKind::Host, HostPattern::Any.to_string(), problem),

@@ -184,21 +184,6 @@ fn catch_all_routes_are_named() {
 }
 
 #[test]
-fn old_leader_is_named_when_a_service_would_get_a_default_route() {
-    let files = json!([app("web", &["80", "443"])]);
-    let services = BTreeMap::from([("/shop/web".to_owned(), "web")]);
-    for recreate in [false, true] {
-        let mut options = Options::default();
-        options.selection.recreate = recreate;
-        let mut findings = Findings::default();
-        note_old_leader(&stack(files.clone()), &snapshot(files.clone()), &options, &services, &mut findings);
-        let is_named =
-            findings.notes.iter().any(|note| note.message.contains("ports 80 and 443 of the ingress"));
-        assert_eq!(is_named, recreate);
-    }
-}
-
-#[test]
 fn summary_names_the_ports_and_their_substitutes() {
     let mut web = app("web", &["10443/udp,tcp", "10080"]);
     for (index, port) in ["443", "80"].into_iter().enumerate() {
