@@ -114,16 +114,16 @@ impl Master {
 
     /// The records of the stacks that the caller may see, without deleted ones.
     pub async fn stacks(&self) -> Result<Vec<StackRecord>> {
-        let records = self.find_stacks("").await?.into_iter().flatten();
+        let records = self.find_stacks("").await?.into_iter();
         Ok(records.filter(|record| record.last_result.is_some()).collect())
     }
 
-    /// The record with this name, or all for an empty one. `None` from a master that keeps no records.
-    pub async fn find_stacks(&self, name: &str) -> Result<Option<Vec<StackRecord>>> {
+    /// The record with this name, or all for an empty one.
+    pub async fn find_stacks(&self, name: &str) -> Result<Vec<StackRecord>> {
         let request = HttpRequest::get(format!("/stacks?name={}", escape(name)));
-        let Some(reply) = self.send(&request, "stacks").await.if_supported()? else { return Ok(None) };
+        let reply = self.send(&request, "stacks").await?;
         let list: StackList = parse(&reply.body).map_err(|why| Error::unexpected("/stacks", why))?;
-        Ok(Some(list.stacks))
+        Ok(list.stacks)
     }
 
     /// The content of a stack's release. `None` if it is gone.

@@ -77,7 +77,7 @@ impl Workloads {
 
     /// Marks the settings of all stacks as needed, and adds their releases and the applies in progress. `None` if they can't be read.
     async fn add_stacks(&mut self, master: &Master) -> Option<()> {
-        for stack in master.find_stacks("").await.ok()?.into_iter().flatten() {
+        for stack in master.find_stacks("").await.ok()? {
             self.needed.push(("a stack".to_owned(), serde_json::to_vec(&stack.settings).ok()?));
             if let Some(lease) = stack.lease {
                 self.applies.entry(format!("/{}", stack.name)).or_insert(lease.since);

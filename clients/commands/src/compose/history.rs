@@ -39,13 +39,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     let name = &scope.stack;
     let (results, releases) = with_clients(flags, async |clients| {
         scope.check_origin(&clients.master).await?;
-        let record =
-            clients.master.find_stacks(name).await?.unwrap_or_default().pop().with_context(|| {
-                format!(
-                    "there is no stack {} that you may view; `tepui compose ls` lists them",
-                    visible(name)
-                )
-            })?;
+        let record = clients.master.find_stacks(name).await?.pop().with_context(|| {
+            format!("there is no stack {} that you may view; `tepui compose ls` lists them", visible(name))
+        })?;
         let apps = clients.marathon.get::<StackApps>(StackApps::PATH).await?.of_stack(name);
         Ok((history(&record, &apps), record.releases))
     })?;

@@ -159,7 +159,7 @@ impl Scope {
         let name = &self.stack;
         // Without access to the record, the permissions for each object decide.
         let records = Box::pin(master.find_stacks(name)).await.if_available()?;
-        let record = records.flatten().unwrap_or_default().pop().unwrap_or_default();
+        let record = records.unwrap_or_default().pop().unwrap_or_default();
         if let Some(other_origin) = model::stacks::find_other(&record.origin, local_origin) {
             bail!(
                 "the stack {name} belongs to another project, {}; if you mean that one, use `tepui compose -p {name}` \

@@ -71,7 +71,7 @@ async fn pull(
 ) -> anyhow::Result<usize> {
     let is_quiet = matches.get_flag("quiet");
     let deployed = Services::fetch(clients, scope).await?;
-    let stack_record = clients.master.find_stacks(&scope.stack).await?.and_then(|mut records| records.pop());
+    let stack_record = clients.master.find_stacks(&scope.stack).await?.pop();
     let secret = stack_record.as_ref().and_then(|record| record.settings.pull_secret.as_ref());
     let eligible = Box::pin(pull_agents::by_service(&clients.master, project, scope, &deployed)).await?;
     let images = services_by_image(project, scope, matches.get_flag("ignore_buildable"));

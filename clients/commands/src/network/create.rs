@@ -64,7 +64,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 async fn free_subnet(master: &Master) -> anyhow::Result<Subnet> {
     let in_use = probes::addresses(master, &Facts::default()).await?;
     let mut taken = subnet::taken(&master.networks::<Networks>().await?, &in_use);
-    for record in master.find_stacks("").await?.unwrap_or_default() {
+    for record in master.find_stacks("").await? {
         taken.extend(addresses::subnets(&record.settings.addresses));
     }
     first_free(&taken, networks::PREFIX).context("no subnet is free; give --subnet")

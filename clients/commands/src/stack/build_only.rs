@@ -78,7 +78,7 @@ async fn build(
     if !options.is_dry_run
         && let Some(clients) = clients
     {
-        let record = clients.master.find_stacks(&name).await?.unwrap_or_default().pop().unwrap_or_default();
+        let record = clients.master.find_stacks(&name).await?.pop().unwrap_or_default();
         options = options.with_stored(record.settings);
     }
 

@@ -154,7 +154,7 @@ fn has_project_files(task: &Task) -> bool {
 /// What the stack's record tells about the places of its mounts; nothing if it can't be read.
 async fn fetch_mount_facts(master: &Master, stack: &str) -> MountFacts {
     let request = with_timeout(Some(REQUEST_TIMEOUT), async { Ok(master.find_stacks(stack).await?) });
-    let mut records = decoration(request.await).flatten().unwrap_or_default();
+    let mut records = decoration(request.await).unwrap_or_default();
     let settings = records.pop().unwrap_or_default().settings;
     MountFacts { recorded: settings.mounts, volumes: settings.volumes, ..MountFacts::default() }
 }

@@ -139,7 +139,7 @@ async fn find_stack(clients: &Clients, project: &compose::Options) -> Result<Str
     };
 
     let directory = project_directory(project);
-    let mut records = Box::pin(clients.master.find_stacks("")).await.map_err(failed)?.unwrap_or_default();
+    let mut records = Box::pin(clients.master.find_stacks("")).await.map_err(failed)?;
     records.retain(|record| Path::new(&record.origin.directory) == directory);
     match &records[..] {
         [only] => Ok(only.name.clone()),

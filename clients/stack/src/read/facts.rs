@@ -60,7 +60,7 @@ pub async fn facts(clients: &Clients, source: &Source, needs_agents: bool) -> an
     };
 
     Ok(Facts {
-        record: stack_records?.map(|mut records| records.pop().unwrap_or_default()),
+        record: Some(stack_records?.pop().unwrap_or_default()),
         origin,
         paths_to_locate: source.project().map(paths_to_locate).unwrap_or_default(),
         servers: clients.servers.clone(),
@@ -105,7 +105,7 @@ async fn answer(
     match question {
         Question::Permissions => answers.permissions = Some(fetch_permissions(master, name).await?),
         Question::StackRecords => {
-            answers.stack_records = Some(master.find_stacks("").await?.unwrap_or_default());
+            answers.stack_records = Some(master.find_stacks("").await?);
         }
         Question::Translation(options) => {
             let project = source.project().context("the files are not a Compose project")?;

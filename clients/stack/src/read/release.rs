@@ -31,7 +31,7 @@ use crate::progress::warn;
 
 /// The record of a stack; `None` if the master has none for this user.
 pub async fn fetch_record(clients: &Clients, name: &str) -> anyhow::Result<Option<StackRecord>> {
-    Ok(Box::pin(clients.master.find_stacks(name)).await?.unwrap_or_default().pop())
+    Ok(Box::pin(clients.master.find_stacks(name)).await?.pop())
 }
 
 impl Current {

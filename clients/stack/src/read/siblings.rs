@@ -15,7 +15,7 @@ pub async fn note(master: &Master, name: &str, record: &StackRecord, local: &Ori
         return;
     }
 
-    let mut records = decoration(Box::pin(master.find_stacks("")).await).flatten().unwrap_or_default();
+    let mut records = decoration(Box::pin(master.find_stacks("")).await).unwrap_or_default();
     records.retain(|StackRecord { origin, last_result, .. }| {
         let is_clone = !local.repository.is_empty() && origin.repository == local.repository;
         last_result.is_some() && (is_clone || origin.directory == local.directory)

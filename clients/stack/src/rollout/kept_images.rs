@@ -17,7 +17,7 @@ use crate::read::images::running;
 pub async fn remember(clients: &Clients, lease: &Lease<'_>, stack: &str) -> anyhow::Result<()> {
     let (records, snapshot) =
         tokio::join!(clients.master.find_stacks(stack), Box::pin(Snapshot::fetch(clients)));
-    let Some(record) = records?.unwrap_or_default().pop() else { return Ok(()) };
+    let Some(record) = records?.pop() else { return Ok(()) };
     let snapshot = snapshot?;
 
     let mut current = running(clients, stack, &snapshot, record.settings.pull_secret.as_ref()).await?;
@@ -60,7 +60,7 @@ pub async fn remove(
         }
     }
 
-    if let Some(record) = clients.master.find_stacks(stack).await?.unwrap_or_default().pop() {
+    if let Some(record) = clients.master.find_stacks(stack).await?.pop() {
         let mut images = record.settings.images;
         images.retain(|id, _| !removal.forgotten.contains(id));
         lease.update(StackChange::KeepImages(images)).await?;

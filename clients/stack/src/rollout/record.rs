@@ -79,9 +79,7 @@ impl<'a> Lease<'a> {
             loop {
                 tokio::time::sleep(RETRY_INTERVAL).await;
                 let records = outage.tolerate(self.master.find_stacks(self.name).await)?;
-                if records
-                    .is_some_and(|records| records.iter().flatten().all(|record| record.lease.is_none()))
-                {
+                if records.is_some_and(|records| records.iter().all(|record| record.lease.is_none())) {
                     break;
                 }
             }
