@@ -81,7 +81,7 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
             warnings.into_iter().for_each(warn);
             let images = deletion::plan_images(&facts, &source, request, &removal);
 
-            let mut current = Current::new(facts.record.unwrap_or_default(), facts.snapshot, &facts.records);
+            let mut current = Current::new(facts.record, facts.snapshot, &facts.records);
             if removal.is_empty() {
                 Box::pin(siblings::note(&clients.master, name, &current.record, &facts.origin)).await;
             }

@@ -37,9 +37,10 @@ pub(crate) async fn store(
     let Some(project) = source.project() else { return Ok(BTreeMap::new()) };
     let mut facts = Box::pin(read::facts(clients, &source, false)).await?;
     // Without a record, the directory of the last apply is unknown, so no files are sent.
-    let Some(record) = facts.record.clone().filter(|record| !record.name.is_empty()) else {
+    let record = facts.record.clone();
+    if record.name.is_empty() {
         return Ok(BTreeMap::new());
-    };
+    }
 
     let mut deployed = deployed::copies(project, &facts.snapshot);
     deployed.retain(|name, definition| {

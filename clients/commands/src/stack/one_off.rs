@@ -100,7 +100,7 @@ pub(crate) fn prepare(
             }
 
             // The record keeps the result and the settings of the last `apply`, if there was one.
-            let is_new = facts.record.is_none_or(|record| record.last_result.is_none());
+            let is_new = facts.record.last_result.is_none();
             if is_new {
                 lease
                     .update(StackChange::Begin {

@@ -26,7 +26,7 @@ pub async fn find(clients: &Clients, plan: &Plan, facts: &mut Facts) -> anyhow::
         return Ok(Broken::default());
     }
 
-    let record = facts.record.clone().unwrap_or_default();
+    let record = facts.record.clone();
     let failing = Box::pin(failing(clients, plan)).await?;
     let mut broken = Broken::new(plan, &failing, &facts.snapshot, record.settings.rollback_target.is_some());
     if broken.excused.is_empty() || !broken.may_resume(plan) {

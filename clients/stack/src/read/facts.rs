@@ -60,7 +60,7 @@ pub async fn facts(clients: &Clients, source: &Source, needs_agents: bool) -> an
     };
 
     Ok(Facts {
-        record: Some(stack_records?.pop().unwrap_or_default()),
+        record: stack_records?.pop().unwrap_or_default(),
         origin,
         paths_to_locate: source.project().map(paths_to_locate).unwrap_or_default(),
         servers: clients.servers.clone(),

@@ -21,12 +21,8 @@ impl Draft {
     pub async fn new(clients: &Clients, source: &Source, options: &Options) -> anyhow::Result<Draft> {
         let needs_agents = options.volumes || source.is_compose();
         let mut facts = Box::pin(super::facts(clients, source, needs_agents)).await?;
-        if options.is_name_implied
-            && options.building.made.is_none()
-            && source.is_compose()
-            && let Some(record) = &facts.record
-        {
-            Box::pin(super::siblings::note(&clients.master, &facts.name, record, &facts.origin)).await;
+        if options.is_name_implied && options.building.made.is_none() && source.is_compose() {
+            Box::pin(super::siblings::note(&clients.master, &facts.name, &facts.record, &facts.origin)).await;
         }
 
         let (plan, findings) =

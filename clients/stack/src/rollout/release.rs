@@ -77,7 +77,7 @@ pub async fn review(
     facts: &mut Facts,
     rolls_back: bool,
 ) -> anyhow::Result<Option<Baseline>> {
-    let record = facts.record.clone().unwrap_or_default();
+    let record = facts.record.clone();
     let mut current = Current::new(record, std::mem::take(&mut facts.snapshot), &facts.records);
     confirm(clients, lease, &mut current).await;
     let baseline = if rolls_back && lease.is_held() {

@@ -66,14 +66,13 @@ pub fn check(
     variables::check(project, &services, &last, findings);
     variables::check_env_file(project, &services, &last, findings);
     files::check(project, &services, &last, findings);
-    if let Some(record) = &facts.record {
-        let mut volumes = &record.settings.volumes & &facts.snapshot.volumes;
-        let staying = facts.snapshot.objects.iter().filter(|(key, _)| !plan.removal.deleted.contains(*key));
-        for path in staying.flat_map(|(_, deployed)| deployed.definition.named_volumes()) {
-            volumes.remove(&path);
-        }
-        files::check_new_services(project, &services, &volumes, &last, findings);
+
+    let mut volumes = &facts.record.settings.volumes & &facts.snapshot.volumes;
+    let staying = facts.snapshot.objects.iter().filter(|(key, _)| !plan.removal.deleted.contains(*key));
+    for path in staying.flat_map(|(_, deployed)| deployed.definition.named_volumes()) {
+        volumes.remove(&path);
     }
+    files::check_new_services(project, &services, &volumes, &last, findings);
     guards::check(project, &services, &last, findings);
 
     let next = record::after_deploy(project, &services, &last, &options.accepted);
@@ -84,7 +83,7 @@ pub fn check(
 
 /// The inputs in the stack's record, unless they are those of another project.
 fn recorded(facts: &Facts) -> Option<&StackInputs> {
-    let record = facts.record.as_ref()?;
+    let record = &facts.record;
     let origin = record.deleted_origin.as_deref().unwrap_or(&record.origin);
     if find_other(origin, &facts.origin).is_some() { None } else { record.settings.inputs.as_deref() }
 }
@@ -96,8 +95,7 @@ fn services<'a>(
     options: &Options,
 ) -> Vec<Service<'a>> {
     let building = &options.building;
-    let is_same_checkout =
-        facts.record.as_ref().is_some_and(|record| record.origin.directory == facts.origin.directory);
+    let is_same_checkout = facts.record.origin.directory == facts.origin.directory;
     let mut services = Vec::new();
     for name in project.services.keys() {
         let ids = ids(&plan.stack.name, name);

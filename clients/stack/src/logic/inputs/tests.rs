@@ -98,13 +98,13 @@ struct Cluster(Facts);
 
 impl Cluster {
     fn running(checkout: &Checkout) -> Cluster {
-        let mut cluster = Cluster(Facts { record: Some(StackRecord::default()), ..Facts::default() });
+        let mut cluster = Cluster(Facts::default());
         assert_eq!(cluster.deploy(checkout), "");
         cluster
     }
 
     fn record(&mut self) -> &mut StackRecord {
-        self.0.record.as_mut().unwrap()
+        &mut self.0.record
     }
 
     fn after_down(checkout: &Checkout) -> Cluster {

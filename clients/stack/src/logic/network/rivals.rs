@@ -68,9 +68,7 @@ pub fn check(facts: &Facts, plan: &Plan, findings: &mut Findings) -> Step<()> {
 
     let mut routes = new_routes(plan, &stack_workloads);
     // A stack that is down returns to its names.
-    if let Some(record) = &facts.record {
-        routes.retain(|route| !record.claims.contains(&route.place.claim().to_string()));
-    }
+    routes.retain(|route| !facts.record.claims.contains(&route.place.claim().to_string()));
     if routes.is_empty() {
         return Ok(());
     }
@@ -275,7 +273,7 @@ mod tests {
             ..StackRecord::default()
         };
         let mut facts = Facts { snapshot: fixtures::snapshot(deployed), ..Facts::default() };
-        facts.record = keepers.iter().find(|name| **name == "shop").map(record);
+        facts.record = keepers.iter().find(|name| **name == "shop").map(record).unwrap_or_default();
         facts.answers.stack_records = Some(keepers.iter().map(record).collect());
 
         let plan = Plan { stack: fixtures::stack(files), ..Plan::default() };

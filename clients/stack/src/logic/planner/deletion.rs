@@ -48,8 +48,8 @@ pub struct Deletion {
 pub fn plan(facts: &Facts, source: &Source, request: Request<'_>) -> Step<Deletion> {
     let Facts { snapshot, records, agents, .. } = facts;
     let destroys = request.volumes;
-    let record = facts.record.clone().unwrap_or_default();
-    let options = Options { is_for_removal: true, ..Options::default() }.with_stored(record.settings);
+    let options =
+        Options { is_for_removal: true, ..Options::default() }.with_stored(facts.record.settings.clone());
     let Defined { mut stack, disabled, findings, .. } = define(facts, source, &options, &[])?;
 
     // A stack that was only named with `-p` has no files, and so no objects.
@@ -65,7 +65,7 @@ pub fn plan(facts: &Facts, source: &Source, request: Request<'_>) -> Step<Deleti
     if !findings.errors.is_empty() {
         return Err(invalid(findings.errors).into());
     }
-    if !is_selected_by_name && let Some(other_origin) = find_other(&record.origin, &facts.origin) {
+    if !is_selected_by_name && let Some(other_origin) = find_other(&facts.record.origin, &facts.origin) {
         let name = &stack.name;
         return Err(anyhow!(
             "the stack {name} belongs to another project, {}; `tepui delete -p {name}` deletes it anyway",
@@ -151,7 +151,7 @@ pub fn plan_images(facts: &Facts, source: &Source, request: Request<'_>, removal
     let Facts { name, snapshot, record, .. } = facts;
     let Some(scope) = request.images else { return ImageRemoval::default() };
 
-    let mut images = record.as_ref().map(|record| record.settings.images.clone()).unwrap_or_default();
+    let mut images = record.settings.images.clone();
     if !request.services.is_empty() {
         images.retain(|id, _| {
             request.services.iter().any(|service| compose::translate::ids(name, service).contains(id))

@@ -30,8 +30,8 @@ pub struct Facts {
     pub has_agents: bool,
     pub records: Records,
     pub agents: Vec<AgentState>,
-    /// Empty for a new stack; `None` if the master is too old to keep records.
-    pub record: Option<StackRecord>,
+    /// Empty for a new stack.
+    pub record: StackRecord,
     /// Where the files are.
     pub origin: Origin,
     /// See [`translate::paths_to_locate`].

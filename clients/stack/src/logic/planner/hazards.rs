@@ -118,7 +118,7 @@ mod tests {
         let confined = plain.replace("logging", "security_opt: [apparmor=web], logging");
         let plan = |settings: &StackSettings, options: &Options| {
             let mut cluster = Cluster::running(plain);
-            cluster.facts.record.as_mut().unwrap().settings = settings.clone();
+            cluster.facts.record.settings = settings.clone();
             cluster.plan(&confined, options).unwrap()
         };
 

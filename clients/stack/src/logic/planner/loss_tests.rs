@@ -27,7 +27,7 @@ fn beside_staging(settings: StackSettings) -> Cluster {
 
     let mut cluster = Cluster::new();
     cluster.facts.snapshot = fixtures::snapshot(json!([staging]));
-    cluster.facts.record = Some(StackRecord { settings, ..StackRecord::default() });
+    cluster.facts.record = StackRecord { settings, ..StackRecord::default() };
     cluster
 }
 

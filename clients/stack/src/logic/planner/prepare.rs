@@ -55,10 +55,10 @@ pub fn plan(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Fi
     let remark = if exists { check_origin(facts, options.adopt)? } else { None };
 
     let mut options = Options {
-        may_introduce_dockerenv: record.as_ref().is_some_and(|record| {
-            let record = StackRecord { settings: settings.clone(), ..record.clone() };
-            dockerenv::may_introduce(&record, &records.list)
-        }),
+        may_introduce_dockerenv: dockerenv::may_introduce(
+            &StackRecord { settings: settings.clone(), ..record.clone() },
+            &records.list,
+        ),
         ..options.with_stored(settings)
     };
     if let Some(project) = source.project() {
@@ -124,7 +124,7 @@ pub fn plan(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Fi
 
 /// The settings of the stack's record that still apply.
 fn stored_settings(facts: &Facts, source: &Source) -> StackSettings {
-    let Some(record) = &facts.record else { return StackSettings::default() };
+    let record = &facts.record;
     let mut settings = StackSettings { rollback_target: None, ..record.settings.clone() };
     if facts.has_agents {
         settings.volumes.retain(|path| facts.snapshot.volumes.contains(path));
@@ -145,7 +145,7 @@ fn stored_settings(facts: &Facts, source: &Source) -> StackSettings {
 
 /// Refuses the stack of another project. Returns a remark if it was last applied from another directory.
 fn check_origin(facts: &Facts, adopts: bool) -> anyhow::Result<Option<String>> {
-    let Facts { name, origin, record: Some(record), .. } = facts else { return Ok(None) };
+    let Facts { name, origin, record, .. } = facts;
     if !adopts && let Some(other_origin) = find_other(&record.origin, origin) {
         bail!(
             "the stack {name} belongs to another project, {}; give this one its own name with -p, or take over that \

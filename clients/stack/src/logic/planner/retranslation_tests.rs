@@ -37,7 +37,7 @@ fn deployed(cluster: &mut Cluster) -> &mut Definition {
 }
 
 fn settings(cluster: &mut Cluster) -> &mut StackSettings {
-    &mut cluster.facts.record.as_mut().unwrap().settings
+    &mut cluster.facts.record.settings
 }
 
 fn plan(cluster: &mut Cluster, yaml: &str, options: &Options) -> (Plan, Findings) {

@@ -45,7 +45,6 @@ impl Cluster {
             has_agents: true,
             is_joined: true,
             agents: vec![fixtures::agent("a1", 4096, &[])],
-            record: Some(StackRecord::default()),
             ..Facts::default()
         };
         facts.answers.permissions = Some(Default::default());
@@ -58,7 +57,7 @@ impl Cluster {
     pub(super) fn running(yaml: &str) -> Cluster {
         let (plan, _) = Cluster::new().plan(yaml, &Options::default()).unwrap();
         let mut cluster = Cluster::new();
-        cluster.facts.record = Some(StackRecord { settings: plan.settings, ..StackRecord::default() });
+        cluster.facts.record = StackRecord { settings: plan.settings, ..StackRecord::default() };
 
         let snapshot = &mut cluster.facts.snapshot;
         let (apps, others): (Vec<_>, Vec<_>) =
@@ -82,7 +81,7 @@ impl Cluster {
         };
         let mut project = compose::load(&files).unwrap();
         compose::traefik::stand_in(&mut project);
-        let settings = self.facts.record.clone().unwrap_or_default().settings;
+        let settings = self.facts.record.settings.clone();
         let project =
             crate::logic::network::routes::with_applied_traefik(&project, &settings, &self.facts.snapshot)
                 .unwrap_or(project);
@@ -255,7 +254,7 @@ fn settings_of_a_traefik_stay_once_applied_whatever_the_profiles() {
     assert_eq!(outcome(after_down, &inactive), (false, true));
 
     let mut unrecorded = Cluster::running(&active);
-    unrecorded.facts.record.as_mut().unwrap().settings.legacy.remove(routing::STAND_IN_KEY);
+    unrecorded.facts.record.settings.legacy.remove(routing::STAND_IN_KEY);
     assert_eq!(outcome(unrecorded, &inactive), (false, true));
 }
 
@@ -372,8 +371,7 @@ fn full_disk_refuses_only_the_selected_services() {
 fn stack_of_another_project_needs_adoption() {
     let mut cluster = Cluster::running(&services(2));
     cluster.facts.origin = view(&json!({"repository": "git/a", "directory": "/a", "services": ["a"]}));
-    cluster.facts.record.as_mut().unwrap().origin =
-        view(&json!({"repository": "git/b", "directory": "/b", "services": ["b"]}));
+    cluster.facts.record.origin = view(&json!({"repository": "git/b", "directory": "/b", "services": ["b"]}));
 
     let error = cluster.plan(&services(2), &Options::default()).unwrap_err();
     assert!(error.to_string().contains("belongs to another project"));

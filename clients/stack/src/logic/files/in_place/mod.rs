@@ -72,7 +72,7 @@ pub fn apply_flag(facts: &Facts, options: &mut Options) -> Step<()> {
     }
 
     // Only the first command of a stack records the settings of a `run`.
-    if options.is_one_off && facts.record.as_ref().is_some_and(|record| record.last_result.is_some()) {
+    if options.is_one_off && facts.record.last_result.is_some() {
         return refuse(&format!(
             "{name} doesn't run in {place}; first run `tepui compose -p {name} up -d --in_place`"
         ));
@@ -272,7 +272,7 @@ pub fn check_docker(facts: &Facts, plan: &Plan, options: &Options) -> Step<()> {
 /// Refuses to leave a copy that holds data, or that may get some when its service stops.
 fn check_copies(facts: &Facts, plan: &Plan, findings: &mut Findings) -> Step<()> {
     let Facts { name, snapshot, .. } = facts;
-    let was_in_place = facts.record.as_ref().is_some_and(|record| stored(&record.settings).is_some());
+    let was_in_place = stored(&facts.record.settings).is_some();
     let deployed = snapshot.owned_by(name).map(|key| &snapshot.objects[key].definition);
     let mounted: BTreeSet<String> = deployed.flat_map(Definition::named_volumes).collect();
 

@@ -1,6 +1,6 @@
 //! The refusals that keep a stack with its data.
 
-use model::stacks::{RecordedMount, StackRecord};
+use model::stacks::RecordedMount;
 use model::volumes::Obstacle;
 use serde_json::json;
 
@@ -13,7 +13,6 @@ fn facts(host: &str, directory: &str) -> Facts {
     let mut facts = Facts {
         name: "shop".to_owned(),
         agents: ["a1", "a2"].map(|host| fixtures::agent(host, 1024, &[])).into(),
-        record: Some(StackRecord::default()),
         is_remote_client: host == "laptop",
         ..Facts::default()
     };

@@ -72,7 +72,7 @@ pub fn check_directory(facts: &Facts, plan: &Plan, options: &Options, findings: 
         report(writer, &format!(" under its former name {path}"), &advice);
     }
 
-    let old_place = facts.record.as_ref().and_then(|record| in_place::stored(&record.settings));
+    let old_place = in_place::stored(&facts.record.settings);
     let is_moving = old_place.is_some() && old_place != in_place::stored(&plan.settings);
     for writer @ Writer { stack, new_use, .. } in &same {
         if is_moving || (new_use.is_copy && options.is_name_implied && is_former_name(facts, writer)?) {
@@ -172,7 +172,7 @@ fn is_former_name(facts: &Facts, writer: &Writer<'_>) -> Step<bool> {
     let Some(other) = facts.stack_records()?.iter().find(|record| record.name == writer.stack) else {
         return Ok(false);
     };
-    let last_change = facts.record.as_ref().and_then(|record| record.history().next());
+    let last_change = facts.record.history().next();
     let has_coexisted =
         last_change.is_some_and(|change| other.history().any(|result| result.time < change.time));
     Ok(other.origin.directory == facts.origin.directory && !has_coexisted)
@@ -180,7 +180,7 @@ fn is_former_name(facts: &Facts, writer: &Writer<'_>) -> Step<bool> {
 
 /// Refuses to start a removed stack without `-p`, if a newer stack of the directory has taken over its volumes.
 pub fn check_name(facts: &Facts, options: &Options) -> Step<()> {
-    let Facts { name, origin, records, record: Some(record), .. } = facts else { return Ok(()) };
+    let Facts { name, origin, records, record, .. } = facts;
     if !options.is_name_implied || facts.snapshot.owned_by(name).next().is_some() {
         return Ok(());
     }

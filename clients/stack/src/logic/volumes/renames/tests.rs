@@ -22,7 +22,6 @@ fn beside(other: Value, directory: &str) -> Facts {
         name: "shop".to_owned(),
         agents: vec![fixtures::agent("a1", 1024, &[])],
         snapshot: fixtures::snapshot(Value::Array(vec![other])),
-        record: Some(StackRecord::default()),
         ..Facts::default()
     };
     "/here".clone_into(&mut facts.origin.directory);
@@ -73,7 +72,7 @@ fn copy_is_refused_only_under_an_edited_name() {
     assert_eq!(outcome(&facts, &copying_plan(), false), "");
 
     for (time, is_refused) in [(1.0, true), (3.0, false)] {
-        facts.record = Some(view(&json!({"earlier_results": [{"time": time, "message": "deleted"}]})));
+        facts.record = view(&json!({"earlier_results": [{"time": time, "message": "deleted"}]}));
         assert_eq!(outcome(&facts, &copying_plan(), true).starts_with(REFUSAL), is_refused, "{time}");
     }
 }
@@ -93,7 +92,7 @@ fn stopped_service_and_another_host_are_no_writers() {
     stopped["labels"][STOPPED_LABEL] = "1".into();
     for other in [stopped, writer("/old/db", "/here", "a2")] {
         let mut facts = beside(other, "/here");
-        facts.record = Some(StackRecord { settings: in_place_at("/before"), ..StackRecord::default() });
+        facts.record = StackRecord { settings: in_place_at("/before"), ..StackRecord::default() };
         assert_eq!(outcome(&facts, &in_place_plan(), true), "");
     }
 }
@@ -101,7 +100,7 @@ fn stopped_service_and_another_host_are_no_writers() {
 #[test]
 fn stack_does_not_move_onto_the_files_of_its_successor() {
     let mut facts = beside(writer("/old/db", "/here", "a1"), "/here");
-    facts.record = Some(StackRecord { settings: in_place_at("/before"), ..StackRecord::default() });
+    facts.record = StackRecord { settings: in_place_at("/before"), ..StackRecord::default() };
     let refusal = outcome(&facts, &in_place_plan(), false);
     assert!(refusal.starts_with(REFUSAL), "{refusal}");
 }
