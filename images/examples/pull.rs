@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use images::{Digest, DockerConfig, ImageStore, LayerEvent, Progress, PullOptions, StoreConfig};
+use plain_text::error_chain;
 
 struct Lines;
 
@@ -43,7 +44,8 @@ async fn run(store: &str, image: &str, docker_config: Option<&str>) -> Result<()
     let store = ImageStore::open(config).await.map_err(|e| e.to_string())?;
     let name = store.name(image).map_err(|e| e.to_string())?;
     let started = Instant::now();
-    let pulled = store.pull(&name, PullOptions::default(), Arc::new(Lines)).await.map_err(|e| e.report())?;
+    let pulled =
+        store.pull(&name, PullOptions::default(), Arc::new(Lines)).await.map_err(|e| error_chain(&e))?;
     let size: u64 = pulled.layers.iter().map(|layer| layer.size).sum();
     println!(
         "{name} {} layers={} bytes={size} in {:?}",

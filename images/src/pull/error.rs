@@ -1,6 +1,5 @@
 //! Why a pull failed.
 
-use std::error::Error;
 use std::io;
 use std::sync::Arc;
 
@@ -133,21 +132,6 @@ impl PullError {
     pub(super) fn outage(&self) -> Option<&RegistryError> {
         let PullFailure::Source(SourceError::Registry(error)) = &*self.source else { return None };
         error.is_outage().then_some(&**error)
-    }
-
-    /// This error and its causes in one line.
-    pub fn report(&self) -> String {
-        let mut text = self.to_string();
-        let mut cause = self.source();
-        while let Some(error) = cause {
-            let line = error.to_string();
-            // A transparent wrapper has the same text as the error inside.
-            if !text.ends_with(&line) {
-                text = format!("{text}: {line}");
-            }
-            cause = error.source();
-        }
-        text
     }
 }
 

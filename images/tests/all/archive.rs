@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use images::{ImageStore, StoreConfig};
+use plain_text::error_chain;
 
 use crate::kit::layout::{
     Blobs, BuiltImage, Compression, OCI_MANIFEST, build, config, gzip, sha256, tiny_image,
@@ -50,7 +51,7 @@ async fn skopeo_archive_yields_the_same_image() {
     for wanted in ["", ":team/app:v1", ":docker.io/team/app:v1", ":v1"] {
         let image = pull(&other, &name(&archive, wanted))
             .await
-            .unwrap_or_else(|e| panic!("{wanted}: {}", e.report()));
+            .unwrap_or_else(|e| panic!("{wanted}: {}", error_chain(&e)));
         assert_eq!(image.config, reference.config, "{wanted}");
         let ids = |image: &images::Image| image.layers.iter().map(|l| l.diff_id.clone()).collect::<Vec<_>>();
         assert_eq!(ids(&image), ids(&reference), "{wanted}");
@@ -111,8 +112,9 @@ async fn archives_from_older_versions_and_other_tools_are_read() {
         ],
     );
     for (wanted, layers) in [(":app:both", 2), (":127.0.0.1:5000/app:one", 1), (":uno", 1)] {
-        let image =
-            pull(&store, &name(&old, wanted)).await.unwrap_or_else(|e| panic!("{wanted}: {}", e.report()));
+        let image = pull(&store, &name(&old, wanted))
+            .await
+            .unwrap_or_else(|e| panic!("{wanted}: {}", error_chain(&e)));
         assert_eq!(image.layers.len(), layers, "{wanted}");
     }
     let unclear = pull_error(&store, &name(&old, "")).await;
@@ -180,7 +182,7 @@ async fn archives_may_be_compressed_as_a_whole() {
         let packed = place.path().join(format!("image.tar.{suffix}"));
         for wanted in ["", ":team/app:v1"] {
             let image = pull(&store, &name(&packed, wanted)).await;
-            let image = image.unwrap_or_else(|e| panic!("{program}: {}", e.report()));
+            let image = image.unwrap_or_else(|e| panic!("{program}: {}", error_chain(&e)));
             assert_eq!(image.manifest_digest, expected.manifest_digest, "{program}");
         }
     }

@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use plain_text::error_chain;
+
 use crate::kit::layout::{Blobs, OCI_MANIFEST, sha256, tiny_image};
 use crate::kit::{open, pull, pull_error, run};
 
@@ -63,7 +65,7 @@ async fn layout_names_must_match_exactly() {
     fs::write(dir.join("index.json"), format!("{},{second}{}", &index[..end], &index[end..])).unwrap();
     for name in ["", ":localhost/x:1", ":v1.0+build5", ":team/app:v1.0"] {
         let name = format!("oci:{}{name}", dir.display());
-        let pulled = pull(&store, &name).await.unwrap_or_else(|e| panic!("{name}: {}", e.report()));
+        let pulled = pull(&store, &name).await.unwrap_or_else(|e| panic!("{name}: {}", error_chain(&e)));
         assert_eq!(pulled.manifest_digest, image.digest(), "{name}");
         assert!(store.cached(&store.name(&name).unwrap()).unwrap().is_some());
     }

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use images::{Digest, ImageStore, LayerEvent, Limits, Progress, PullOptions, StoreConfig};
+use plain_text::error_chain;
 
 use crate::hostile::{big, serve_changed};
 use crate::kit::layout::{sha256, tiny_image};
@@ -63,7 +64,7 @@ async fn pull_survives_one_transient_failure() {
             let store = ImageStore::open(StoreConfig { limits, ..config(place.path()) }).await.unwrap();
             pull(&store, &server.image("app"))
                 .await
-                .unwrap_or_else(|e| panic!("{part} {what}: {}", e.report()));
+                .unwrap_or_else(|e| panic!("{part} {what}: {}", error_chain(&e)));
             let is_authorized =
                 |request: &Request| request.path.contains(part) && request.authorization.is_some();
             let requests = server.requests().iter().filter(|r| is_authorized(r)).count();

@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use images::{CopySnapshotter, ImageStore};
+use plain_text::error_chain;
 
 use crate::kit::layout::{Blobs, Compression, OCI_MANIFEST, build};
 use crate::kit::tars::{Member, dir, file, hardlink, symlink, tar};
@@ -32,7 +33,8 @@ impl LayeredImage {
     /// The files that a container sees; checks that overlayfs and a plain copy show the same.
     async fn list_files(&self, what: &str) -> Vec<String> {
         let path = |part: &str| self.place.path().join(part);
-        let image = pull(&self.store, &self.name).await.unwrap_or_else(|e| panic!("{what}: {}", e.report()));
+        let image =
+            pull(&self.store, &self.name).await.unwrap_or_else(|e| panic!("{what}: {}", error_chain(&e)));
         let overlay = self.store.snapshot(&image, &path("overlay")).unwrap();
         let copy = self.store.snapshot_with(&CopySnapshotter, &image, &path("copy")).unwrap();
         let lines = list_overlay(&overlay, &path("mnt"));

@@ -1,5 +1,7 @@
 //! Images with wrong media types, as some registries and builders make them, which must still work.
 
+use plain_text::error_chain;
+
 use crate::kit::layout::{
     Blobs, BuiltImage, Compression, OCI_CONFIG, OCI_MANIFEST, build, descriptor, sha256, tiny_image,
 };
@@ -37,7 +39,7 @@ async fn layer_compression_is_detected_by_magic_bytes() {
         let layout = place.path().join(number.to_string());
         Blobs::of(&image).write(&layout, "t", OCI_MANIFEST, &image.manifest);
         let pulled = pull(&store, &format!("oci:{}:t", layout.display())).await;
-        assert_eq!(pulled.unwrap_or_else(|e| panic!("{label}: {}", e.report())).layers.len(), 1);
+        assert_eq!(pulled.unwrap_or_else(|e| panic!("{label}: {}", error_chain(&e))).layers.len(), 1);
     }
 }
 
@@ -63,7 +65,7 @@ async fn generic_manifest_and_config_media_types_are_accepted() {
             if vague.is_empty() { response } else { response.header("Content-Type", vague) }
         });
         let pulled = pull(&store, &server.image("app")).await;
-        let pulled = pulled.unwrap_or_else(|e| panic!("{vague:?}: {}", e.report()));
+        let pulled = pulled.unwrap_or_else(|e| panic!("{vague:?}: {}", error_chain(&e)));
         assert_eq!(pulled.manifest_digest, image.digest());
     }
     // No media type for the configuration.

@@ -1,6 +1,7 @@
 //! Mirrors: tried in their order before the registry, trusted no more than it, and sent only their own logins.
 
 use images::{DockerConfig, ImageStore, StoreConfig};
+use plain_text::error_chain;
 
 use crate::kit::layout::{BuiltImage, Compression, build, tiny_image};
 use crate::kit::proxy::{Fault, Proxy};
@@ -79,8 +80,9 @@ async fn failing_or_corrupt_mirrors_are_skipped() {
     ] {
         let place = tempfile::tempdir().unwrap();
         let store = store(place.path(), &origin.address, &[&mirror.address], "").await;
-        let pulled =
-            pull(&store, &origin.image("app:v1")).await.unwrap_or_else(|e| panic!("{what}: {}", e.report()));
+        let pulled = pull(&store, &origin.image("app:v1"))
+            .await
+            .unwrap_or_else(|e| panic!("{what}: {}", error_chain(&e)));
         assert_eq!(pulled.manifest_digest, image.digest(), "{what}");
         assert!(!mirror.requests().is_empty(), "{what}");
     }

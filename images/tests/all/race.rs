@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Child;
 
 use images::ImageStore;
+use plain_text::error_chain;
 use rustix::fs::{AtFlags, CWD, Dir, Mode, OFlags, RenameFlags, openat, renameat_with, symlinkat, unlinkat};
 
 use crate::kit::layout::{Blobs, BuiltImage, Compression, OCI_MANIFEST, build};
@@ -143,7 +144,7 @@ async fn symlink_race_during_unpack_cannot_escape_the_store() {
             match outcome {
                 Ok(_) => whole += 1,
                 Err(error) => {
-                    let message = error.report();
+                    let message = error_chain(&error);
                     assert!(
                         message.contains("sha256:") || message.contains(root.to_str().unwrap()),
                         "{message}"

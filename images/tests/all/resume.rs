@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use images::{ImageStore, LayerEvent, Limits, PullOptions, StoreConfig};
+use plain_text::error_chain;
 
 use crate::kit::layout::{BuiltImage, Compression, build};
 use crate::kit::proxy::{Fault, Proxy};
@@ -138,7 +139,7 @@ async fn cached_blobs_are_verified_before_use() {
         let place = tempfile::tempdir().unwrap();
         let store = with_retries(place.path(), 0).await;
         std::fs::write(place.path().join("partial/sha256").join(blob.hex()), kept).unwrap();
-        pull(&store, &proxy.image("app:v1")).await.unwrap_or_else(|e| panic!("{what}: {}", e.report()));
+        pull(&store, &proxy.image("app:v1")).await.unwrap_or_else(|e| panic!("{what}: {}", error_chain(&e)));
         assert!(is_whole(place.path(), &image), "{what}");
         assert!(partials(place.path()).is_empty(), "{what}");
     }
@@ -178,7 +179,7 @@ async fn wrong_range_responses_do_not_corrupt_blobs() {
         });
         let place = tempfile::tempdir().unwrap();
         let store = with_retries(place.path(), 2).await;
-        pull(&store, &proxy.image("app:v1")).await.unwrap_or_else(|e| panic!("{what}: {}", e.report()));
+        pull(&store, &proxy.image("app:v1")).await.unwrap_or_else(|e| panic!("{what}: {}", error_chain(&e)));
         assert!(is_whole(place.path(), &image) && partials(place.path()).is_empty(), "{what}");
         let blob = crate::kit::layout::sha256(&image.layers[0]).to_string();
         let sent_ranges = proxy.ranges(&blob);
@@ -230,7 +231,7 @@ async fn only_transient_errors_are_retried() {
         let place = tempfile::tempdir().unwrap();
         let store = with_retries(place.path(), 3).await;
         let started = Instant::now();
-        let outcome = pull(&store, &proxy.image("app:v1")).await.map_err(|error| error.report());
+        let outcome = pull(&store, &proxy.image("app:v1")).await.map_err(|error| error_chain(&error));
         (outcome.map(drop), proxy.ranges("/manifests/").len(), started.elapsed())
     };
     for status in [500, 502, 503, 504, 507, 429, 408] {

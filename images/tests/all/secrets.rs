@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use images::{DockerConfig, Image, ImageStore, NoProgress, PullError, PullOptions, StoreConfig};
+use plain_text::error_chain;
 
 use crate::kit::layout::{BuiltImage, tiny_image};
 use crate::kit::server::{Response, Server, valid_response};
@@ -54,7 +55,7 @@ async fn cached_private_image_requires_authorization() {
     assert_eq!(server.requests().len(), request_count);
     // No login, and another one.
     for other in [None, Some(login(&server, B)), Some(DockerConfig::default())] {
-        let refused = pull_as(&store, &server, other).await.unwrap_err().report();
+        let refused = error_chain(&pull_as(&store, &server, other).await.unwrap_err());
         assert!(refused.contains("refuses access to team/app (401)"), "{refused}");
     }
     assert!(server.requests().len() > request_count, "the registry itself decides");
@@ -114,7 +115,7 @@ async fn pull_credentials_override_the_operators_default() {
     assert_eq!(server.requests().len(), before, "what the operator's login gave is for all tasks");
     // The operator's login is not used in place of a wrong secret.
     let store = open(&place.path().join("3"), Some(login(&server, A))).await;
-    let error = pull_as(&store, &server, Some(login(&server, B))).await.unwrap_err().report();
+    let error = error_chain(&pull_as(&store, &server, Some(login(&server, B))).await.unwrap_err());
     assert!(error.contains("in the pull secret are wrong"), "{error}");
 }
 
@@ -188,7 +189,7 @@ async fn child() {
         ("text when the store fails", r#"{"credsStore":"bad","auths":{"REGISTRY":{"auth":"YTph"}}}"#),
     ] {
         let store = open(&place.path().join(what), Some(parse(text))).await;
-        pull(&store, &name).await.unwrap_or_else(|e| panic!("{what}: {}", e.report()));
+        pull(&store, &name).await.unwrap_or_else(|e| panic!("{what}: {}", error_chain(&e)));
     }
     for (what, text, expected) in [
         ("fails", r#"{"credHelpers":{"REGISTRY":"bad"}}"#, "docker-credential-bad returned no credentials"),

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use images::{ImagePolicy, ImageStore, StoreConfig};
+use plain_text::error_chain;
 
 use crate::kit::cosign::{Key, SIGNATURE, SigningRegistry};
 use crate::kit::layout::{sha256, tiny_image};
@@ -152,7 +153,7 @@ async fn a_moved_tag_does_not_inherit_the_signature() {
     });
     pull(&setup.store, &setup.name).await.unwrap();
     setup.registry.change(|content| content.push("v1", &tiny_image("unsigned")));
-    let error = pull_with(&setup.store, &setup.name, true).await.unwrap_err().report();
+    let error = error_chain(&pull_with(&setup.store, &setup.name, true).await.unwrap_err());
     assert!(error.ends_with("has no signature by shop.pub"), "{error}");
     assert_eq!(pull(&setup.store, &setup.name).await.unwrap().manifest_digest, signed.digest());
 }

@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use images::{
     Digest, Image, ImageStore, LayerEvent, Limits, NoProgress, Progress, PullError, PullOptions, StoreConfig,
 };
+use plain_text::error_chain;
 
 /// A temporary directory, in memory if possible, because tests create and delete thousands of files.
 pub fn in_memory() -> tempfile::TempDir {
@@ -74,7 +75,7 @@ pub async fn pull_with(store: &ImageStore, name: &str, force: bool) -> Result<Im
 pub async fn pull_error(store: &ImageStore, name: &str) -> String {
     match pull(store, name).await {
         Ok(image) => panic!("{name} was pulled: {image:?}"),
-        Err(error) => error.report(),
+        Err(error) => error_chain(&error),
     }
 }
 
