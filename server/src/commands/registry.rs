@@ -1,13 +1,13 @@
 //! `tepui registry export|import`: saves and restores the registry as JSON, for backups and for the change from one
 //! master to several. `reset-access` restores the first grant.
 
-use std::io::Read as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, anyhow};
 use clap::{Arg, ArgMatches, Command};
 use command_line::flags::{FlagSet, Flags};
+use command_line::input::read_up_to;
 use command_line::invocation::{CommandError, CommandResult, Invocation, block_on, failed, usage};
 use command_line::logging::Level;
 use command_line::{connection, print};
@@ -73,7 +73,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&IMPORT, matches, Level::Command)?;
     let destination = registry_location(&flags)?;
     let force = flags.typed::<ImportFlags>().force.get()?;
-    let file = matches.try_get_one::<String>("file").ok().flatten().map(PathBuf::from);
+    let file = matches.try_get_one::<String>("file").ok().flatten().map(String::as_str);
     let text = read(file).map_err(failed)?;
 
     let agent_count = block_on(async { registry::import(&destination, &text, force).await.map_err(failed) })?;
@@ -98,20 +98,10 @@ fn registry_location(flags: &Flags) -> Result<RegistryLocation, CommandError> {
 }
 
 /// Reads the registry's JSON from `file`, or from standard input if there is none.
-fn read(file: Option<PathBuf>) -> anyhow::Result<String> {
-    let mut bytes = Vec::new();
-    let (source, name): (Box<dyn std::io::Read>, String) = match file {
-        None => (Box::new(std::io::stdin()), "standard input".to_owned()),
-        Some(path) => {
-            let opened =
-                std::fs::File::open(&path).with_context(|| format!("can't open {}", path.display()))?;
-            (Box::new(opened), path.display().to_string())
-        }
-    };
-    // One byte more than the limit shows whether the input exceeds it.
-    let length = source.take(MAX_TEXT + 1).read_to_end(&mut bytes);
-    let length = length.with_context(|| format!("can't read {name}"))?;
-    if length as u64 > MAX_TEXT {
+fn read(file: Option<&str>) -> anyhow::Result<String> {
+    let name = file.unwrap_or("standard input");
+    let bytes = read_up_to(file.unwrap_or("-"), MAX_TEXT).with_context(|| format!("can't read {name}"))?;
+    if bytes.len() as u64 > MAX_TEXT {
         return Err(anyhow!("{name} exceeds the registry size limit of {MAX_TEXT} bytes"));
     }
     let text = plain_text::decode(&bytes).with_context(|| format!("can't read {name}"))?;
