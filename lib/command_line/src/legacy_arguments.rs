@@ -61,8 +61,9 @@ pub type Variable = (String, Option<String>);
 /// Reads a file such as `/etc/default/marathon`, with variables for the start scripts of the packages. A missing file
 /// is not an error, and neither is one for root alone: systemd reads it and passes its variables on.
 pub fn read_variables(path: &str) -> Result<Vec<Variable>, BadUsage> {
-    match plain_text::read(path) {
-        Ok(text) => Ok(variables(&text)),
+    match std::fs::read(path) {
+        // Shells and systemd read these files too, and accept any bytes in a comment.
+        Ok(file) => Ok(variables(&String::from_utf8_lossy(&file))),
         Err(error) if [io::ErrorKind::NotFound, io::ErrorKind::PermissionDenied].contains(&error.kind()) => {
             Ok(Vec::new())
         }
