@@ -26,8 +26,6 @@ const PROC_FILES: [&str; 11] = [
 ];
 /// The symlinks in a container's `/dev`. The runtime doesn't mount through them.
 const DEV_LINKS: [&str; 6] = ["fd", "kcore", "ptmx", "stderr", "stdin", "stdout"];
-/// Maximum number of characters of a path that an error repeats.
-const MAX_QUOTED: usize = 200;
 
 /// A volume of any kind, a tmpfs or a secret file.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -91,7 +89,7 @@ impl Mount {
     /// No container can have this mount.
     pub fn check(&self) -> Result<(), InvalidTarget> {
         let Some(why) = self.obstacle() else { return Ok(()) };
-        let target = self.target.to_string_lossy().escape_debug().take(MAX_QUOTED).collect();
+        let target = plain_text::escaped(&self.target.to_string_lossy());
         Err(InvalidTarget { target, why })
     }
 

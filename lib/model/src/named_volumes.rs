@@ -5,6 +5,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use plain_text::escaped;
 use wire::v1;
 use wire::v1::volume::source::{DockerVolume, Type};
 use wire::v1::volume::{Mode, Source};
@@ -17,8 +18,6 @@ pub const DRIVER: &str = "local";
 pub const MAX_VOLUMES_PER_AGENT: usize = 1000;
 /// Maximum length of a name without its directory, in bytes.
 const MAX_NAME_LENGTH: usize = 128;
-/// Maximum number of characters of a user's text that a message repeats.
-const MAX_QUOTED: usize = 200;
 const CREATE_OPTION: &str = "create";
 const COPY_OPTION: &str = "copy";
 const FILE_OPTION: &str = "file";
@@ -71,14 +70,9 @@ pub enum VolumeError {
     },
 }
 
-/// Escapes and truncates a user's text for an error message.
-fn quoted(text: &str) -> String {
-    text.escape_debug().take(MAX_QUOTED).collect()
-}
-
 /// Requires the built-in driver. Docker: it is the default.
 pub fn check_driver(driver: &str) -> Result<(), VolumeError> {
-    if matches!(driver.trim(), "" | DRIVER) { Ok(()) } else { Err(VolumeError::Driver(quoted(driver))) }
+    if matches!(driver.trim(), "" | DRIVER) { Ok(()) } else { Err(VolumeError::Driver(escaped(driver))) }
 }
 
 /// Normalizes a path inside a volume. `None` stands for the whole volume.
@@ -89,7 +83,7 @@ pub fn parse_subpath(text: &str) -> Result<Option<String>, VolumeError> {
         && !text.contains(char::is_control)
         && names.iter().all(|name| *name != ".." && name.len() <= MAX_FILE_NAME_LENGTH);
     if !is_valid {
-        return Err(VolumeError::Subpath(quoted(text)));
+        return Err(VolumeError::Subpath(escaped(text)));
     }
     Ok((!names.is_empty()).then(|| names.join("/")))
 }
@@ -132,10 +126,10 @@ impl FromStr for VolumePath {
             && relative.split('/').all(|segment| !matches!(segment, "" | "." | ".." | "*" | "%"))
             && !relative.contains(char::is_control);
         if !is_valid {
-            return Err(VolumeError::Name(quoted(text)));
+            return Err(VolumeError::Name(escaped(text)));
         }
         if !file_names::fits(relative) {
-            return Err(VolumeError::TooLong(quoted(text)));
+            return Err(VolumeError::TooLong(escaped(text)));
         }
         Ok(VolumePath(format!("/{relative}")))
     }
@@ -163,7 +157,7 @@ impl VolumePath {
         if rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/')) {
             return Ok(());
         }
-        Err(VolumeError::Foreign { volume: self.clone(), workload: quoted(workload) })
+        Err(VolumeError::Foreign { volume: self.clone(), workload: escaped(workload) })
     }
 }
 
@@ -193,7 +187,7 @@ impl NamedVolume {
     pub fn new(name: &str) -> Result<NamedVolume, VolumeError> {
         let name = name.trim();
         if name.starts_with('/') {
-            return Err(VolumeError::Name(quoted(name)));
+            return Err(VolumeError::Name(escaped(name)));
         }
         name.parse::<VolumePath>()?;
         Ok(NamedVolume { name: name.to_owned(), creates: true, copies: true, is_file: false, subpath: None })
@@ -210,7 +204,7 @@ impl NamedVolume {
     pub fn at(text: &str, home: &str) -> Result<NamedVolume, VolumeError> {
         let Some(name) = text.trim().strip_prefix('/') else { return NamedVolume::new(text) };
         if home != "/" && !name.contains('/') {
-            return Err(VolumeError::AtRoot(quoted(text)));
+            return Err(VolumeError::AtRoot(escaped(text)));
         }
         NamedVolume::new(name)
     }
@@ -233,7 +227,7 @@ impl NamedVolume {
             (FILE_OPTION, Ok(value)) => self.is_file = value,
             (SUBPATH_OPTION, _) => self.subpath = parse_subpath(value)?,
             // The error quotes only the key, since the value may hold credentials of a file server.
-            _ => return Err(VolumeError::Option(quoted(key))),
+            _ => return Err(VolumeError::Option(escaped(key))),
         }
         Ok(())
     }

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 
 use http::header::{AUTHORIZATION, HOST, ORIGIN, REFERER, SEC_WEBSOCKET_KEY, USER_AGENT};
 use http::{HeaderMap, Method, Uri};
+use plain_text::without_port;
 use wire::query::Query;
 
 /// Checks the host name of requests to a port on a loopback address.
@@ -56,11 +57,6 @@ impl LoopbackHostCheck {
 
 fn address(name: &str) -> Option<IpAddr> {
     name.trim_start_matches('[').trim_end_matches(']').parse().ok()
-}
-
-/// Removes the port. An IPv6 address in brackets may have none.
-fn without_port(host: &str) -> &str {
-    host.rsplit_once(':').filter(|(_, port)| !port.contains(']')).map_or(host, |(name, _)| name)
 }
 
 /// The reason to refuse a request that may change something, because a page of another site has sent it. Requests of

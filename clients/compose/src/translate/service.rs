@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::definition::{Definition, Volume};
+pub(super) use plain_text::quoted;
 
 use super::Options;
 use crate::stack::Hazard;
@@ -11,8 +12,6 @@ use crate::{Node, Problem, Project};
 
 /// Marathon: an id must not end with one of these, since they are routes.
 const RESERVED_IDS: [&str; 3] = ["restart", "tasks", "versions"];
-/// Maximum number of characters of a user's text that a message repeats.
-const MAX_QUOTED: usize = 200;
 
 /// What all services of a project share.
 pub(super) struct Context<'a> {
@@ -129,9 +128,4 @@ pub(super) fn texts<'n>(node: &'n Node, key: &str) -> impl Iterator<Item = (&'n 
 /// A string or a number as text.
 pub(super) fn scalar(node: &Node) -> String {
     node.as_str().map_or_else(|| node.to_json().to_string(), str::to_owned)
-}
-
-/// A user's text for a message.
-pub(super) fn quoted(text: &str) -> String {
-    format!("'{}'", text.escape_debug().take(MAX_QUOTED).collect::<String>())
 }

@@ -5,6 +5,7 @@ use core::net::IpAddr;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use plain_text::escaped;
 use wire::v1;
 use wire::v1::capability_info::Capability;
 use wire::v1::linux_info::IpcMode;
@@ -17,8 +18,6 @@ use crate::size::parse_bytes_or_number;
 const MAX_VALUE: usize = 4096;
 /// Maximum number of values of a repeatable option, with the same exception.
 const MAX_REPEATS: usize = 256;
-/// Maximum number of characters of a key or value that a message repeats.
-const MAX_QUOTED: usize = 100;
 /// Docker: the default of `cpu-period`, in microseconds.
 const DEFAULT_CPU_PERIOD: u64 = 100_000;
 /// The keys that [`RunOptions`] parses.
@@ -172,12 +171,16 @@ struct Given<'a> {
 
 impl Given<'_> {
     fn key(&self) -> String {
-        quoted(self.key)
+        escaped(self.key)
     }
 
     /// Returns the parsed value, or an error that says what was `expected`. Never panics.
     fn expect<T>(&self, parsed: Option<T>, expected: &'static str) -> Result<T, ParameterError> {
-        parsed.ok_or_else(|| ParameterError::Invalid { key: self.key(), value: quoted(self.value), expected })
+        parsed.ok_or_else(|| ParameterError::Invalid {
+            key: self.key(),
+            value: escaped(self.value),
+            expected,
+        })
     }
 
     fn flag(&self) -> Result<bool, ParameterError> {
@@ -209,11 +212,6 @@ impl Given<'_> {
 /// Whether a key is `init`, which [`RunOptions`] accepts and drops, but which agents need.
 fn is_init(key: &str) -> bool {
     option_name(key) == "init"
-}
-
-/// Escapes and truncates a user's text for an error message.
-fn quoted(text: &str) -> String {
-    text.escape_debug().take(MAX_QUOTED).collect()
 }
 
 impl Parameters {

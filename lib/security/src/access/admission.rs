@@ -12,6 +12,7 @@ use model::mount_targets::{Mount, is_system_path};
 use model::named_volumes::check_driver;
 use model::networks::{BUILT_IN_NETWORK, wanted};
 use model::services::{Publication, is_reserved_port};
+use plain_text::{MAX_QUOTED, quoted};
 use wire::v1;
 use wire::v1::capability_info::Capability;
 use wire::v1::container_info::Type as ContainerType;
@@ -62,8 +63,6 @@ const MAX_NICE_LIMIT: u64 = 20;
 const MIN_MEMORY: f64 = 1.0;
 /// Maximum number of published ports of a task. Each is taken on every agent, and no quota counts it.
 const MAX_PUBLISHED_PORTS: usize = 100;
-/// Maximum number of characters of a name or path that a message repeats.
-const MAX_QUOTED: usize = 200;
 
 /// The owner of the network and IPC namespaces that a container shares if it has none of its own.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -473,8 +472,4 @@ impl Restrictions<'_> {
         }
         Ok(())
     }
-}
-
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.escape_debug().take(MAX_QUOTED).collect::<String>())
 }

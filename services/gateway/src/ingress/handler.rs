@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use http::header::{CONNECTION, HOST, HeaderName, HeaderValue, RETRY_AFTER};
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, Version};
+use plain_text::without_port;
 use security::cookies;
 use serving::body::Body;
 use serving::responses::text;
@@ -21,7 +22,7 @@ use super::forwarding::Visit;
 use super::labels::{HeaderEdit, RouteOptions};
 use super::middlewares::{Middlewares, forward_prefix};
 use super::outcomes::{AccessLog, Cause, Recording};
-use super::routes::{Route, RoutingTable, without_port};
+use super::routes::{Route, RoutingTable};
 use super::sticky;
 use super::stopped::StoppedHosts;
 use super::waiting::WaitingRoom;

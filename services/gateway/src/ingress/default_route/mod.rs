@@ -18,12 +18,13 @@ use std::time::{Duration, Instant};
 
 use locking::lock;
 use model::networks::clients::is_private;
+use plain_text::without_port;
 use serving::problems::{Problem, ProblemKind};
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
-use super::routes::{Route, RoutingTable, without_port};
+use super::routes::{Route, RoutingTable};
 use super::tcp;
 use client_hello::{Destination, peek_destination};
 use reserved::ReservedNames;

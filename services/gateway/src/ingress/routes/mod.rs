@@ -13,6 +13,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Instant;
 
+use plain_text::without_port;
 use serving::problems::{Problem, ProblemKind, Subject};
 
 use super::instances::{Instance, Instances};
@@ -203,14 +204,6 @@ fn of_path<'a>(routes: &'a PathTable, path: &str) -> Option<&'a Arc<Route>> {
 /// The domain of a name: `example.com` of `shop.example.com`.
 fn parent(name: &str) -> Option<&str> {
     name.split_once('.').map(|(_, domain)| domain)
-}
-
-pub(super) fn without_port(host: &str) -> &str {
-    match host.rsplit_once(':') {
-        // IPv6 addresses contain colons too.
-        Some((name, port)) if !port.ends_with(']') => name,
-        _ => host,
-    }
 }
 
 /// The host name in lower case, without its port and trailing dot.
