@@ -403,13 +403,10 @@ fn warn_of_moved_ports(membership: &Membership, former: Settings) {
     }
 }
 
-/// Stores `--defaults` in the cluster. Retries, since the cluster may have no leader yet, or one that is not upgraded.
+/// Stores `--defaults` in the cluster. Retries, since the cluster may have no leader yet.
 async fn store_defaults(handle: Handle, defaults: Defaults) {
     while let Err(error) = handle.set_defaults(defaults).await {
-        tracing::warn!(
-            "failed to store --defaults, will retry; all servers must be upgraded: {}",
-            model::error_chain(&error)
-        );
+        tracing::warn!("failed to store --defaults, will retry: {}", model::error_chain(&error));
         tokio::time::sleep(RETRY_PAUSE).await;
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::ensure;
 use axum::extract::State;
 use axum::routing::{get, post};
 use axum::{Extension, Router};
@@ -12,7 +12,6 @@ use background::JoinSet;
 use client::status::{NOTIFY_TEST_PATH, ReceiverTest, TestOutcome};
 use cluster::Handle;
 use coordination::HostPort;
-use http::StatusCode;
 use sdk::http::HttpRequest;
 use security::Caller;
 use security::access::Action;
@@ -136,9 +135,6 @@ async fn ask<T: DeserializeOwned>(
 ) -> anyhow::Result<T> {
     let address = HostPort { host: server.to_string(), port: handle.ports().cluster };
     let response = handle.client().send_request(&address, &request).await?;
-    if response.status == StatusCode::NOT_FOUND {
-        bail!("the server runs a version without notifications");
-    }
     ensure!(response.status.is_success(), "{} {}", response.status, response.message());
     Ok(serde_json::from_slice(&response.body)?)
 }
