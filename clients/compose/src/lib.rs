@@ -45,7 +45,7 @@ pub use inputs::{Inputs, OptionalEnvFile, VariableUse};
 pub use load::{Options, load, project_name};
 pub use node::{Map, Node, Value};
 pub use one_off::OneOff;
-pub use problem::{Location, Problem, Problems};
+pub use problem::{Location, Problem, Problems, first_few};
 pub use project::Project;
 pub use short::split_command;
 pub use version_1::is_compose;

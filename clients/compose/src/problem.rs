@@ -96,6 +96,16 @@ pub(crate) fn quote(text: &str) -> String {
     }
 }
 
+/// Lists at most `limit` names for a message, and counts the rest: `a, b and 3 more`.
+pub fn first_few(names: impl IntoIterator<Item: fmt::Display>, limit: usize) -> String {
+    let mut names = names.into_iter();
+    let first = Vec::from_iter(names.by_ref().take(limit).map(|name| name.to_string())).join(", ");
+    match names.count() {
+        0 => first,
+        more => format!("{first} and {more} more"),
+    }
+}
+
 /// Collects the problems of one load.
 #[derive(Default)]
 pub(crate) struct Report {
@@ -197,5 +207,15 @@ impl Report {
                 .insert(at.problem(format!("the variable {name} is not set; using an empty string")));
         }
         Ok(self.warnings.into_iter().collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_beyond_the_limit_are_counted() {
+        assert_eq!([3, 2].map(|limit| first_few(["a", "b", "c"], limit)), ["a, b, c", "a, b and 1 more"]);
     }
 }

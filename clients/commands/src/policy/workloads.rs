@@ -136,9 +136,5 @@ fn violation(
 
 /// The first few of some names, for a message.
 pub fn named(names: &[String]) -> String {
-    let first = visible(&names[..names.len().min(MAX_NAMED)].join(", "));
-    match names.len().saturating_sub(MAX_NAMED) {
-        0 => first,
-        more => format!("{first} and {more} more"),
-    }
+    visible(&compose::first_few(names, MAX_NAMED))
 }

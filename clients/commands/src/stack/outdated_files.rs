@@ -185,14 +185,9 @@ pub(crate) async fn warn_about(master: &Master, project: &Project, mut tasks: BT
             continue;
         }
 
-        let names = Vec::from_iter(paths.iter().take(MAX_NAMED).map(String::as_str)).join(", ");
-        let more = if paths.len() > MAX_NAMED {
-            format!(" and {} more", paths.len() - MAX_NAMED)
-        } else {
-            String::new()
-        };
+        let names = compose::first_few(paths.iter(), MAX_NAMED);
         warn(format_args!(
-            "{service}: the container's copy of {names}{more} is older than the project's, or from another checkout; \
+            "{service}: the container's copy of {names} is older than the project's, or from another checkout; \
              `tepui compose -p {} up -d {service}` sends your files",
             project.name
         ));

@@ -215,12 +215,7 @@ fn versions(status: &Status) -> Vec<String> {
     }
     let mut lines = Vec::new();
     for (Reverse(version), hosts) in hosts_by_version {
-        let named = hosts[..hosts.len().min(MAX_HOSTS)].join(", ");
-        let mut line = format!("{} on {named}", version.unwrap_or("unknown"));
-        if hosts.len() > MAX_HOSTS {
-            line += &format!(" and {} more", hosts.len() - MAX_HOSTS);
-        }
-        lines.push(line);
+        lines.push(format!("{} on {}", version.unwrap_or("unknown"), compose::first_few(hosts, MAX_HOSTS)));
     }
     lines
 }

@@ -52,10 +52,7 @@ pub(super) fn check_logging(context: &Context<'_>) {
     let ignored: Vec<_> = settings.filter(|(_, logging)| !row.is_default(logging)).collect();
     let Some((_, logging)) = ignored.first() else { return };
 
-    let mut names = Vec::from_iter(ignored.iter().take(MAX_NAMED).map(|(name, _)| name.as_str())).join(", ");
-    if ignored.len() > MAX_NAMED {
-        names += &format!(" and {} more", ignored.len() - MAX_NAMED);
-    }
+    let names = crate::first_few(ignored.iter().map(|(name, _)| name), MAX_NAMED);
     Reporter::new(context, "service", &names).check_entry(&SERVICE, "", "logging", logging);
 }
 

@@ -163,11 +163,7 @@ pub(super) fn note(context: &Context<'_>, workloads: &[Workload<'_>]) -> Option<
     let unlimited: Vec<usize> =
         (0..workloads.len()).filter(|index| workloads[*index].resources.mem.limit.is_none()).collect();
     let services: Vec<&Service<'_>> = unlimited.iter().map(|index| workloads[*index].service).collect();
-    let mut names =
-        services.iter().take(MAX_NAMED).map(|service| service.name).collect::<Vec<_>>().join(", ");
-    if services.len() > MAX_NAMED {
-        names += &format!(" and {} more", services.len() - MAX_NAMED);
-    }
+    let names = crate::first_few(services.iter().map(|service| service.name), MAX_NAMED);
     let effect = if context.options.limits_are_requests {
         format!("the workload policy limits each to its reservation, by default {DEFAULT_MEGABYTES} MB")
     } else {

@@ -204,13 +204,8 @@ pub fn plan(
             findings.warnings.push(Location::default().problem(text));
         }
         if !edited.is_empty() {
-            let names = Vec::from_iter(edited.iter().take(MAX_NAMED).map(String::as_str)).join(", ");
-            let more = if edited.len() > MAX_NAMED {
-                format!(" and {} more", edited.len() - MAX_NAMED)
-            } else {
-                String::new()
-            };
-            notes.push(format!("{}: restarts with the edited {names}{more}", object.id));
+            let names = compose::first_few(edited.iter(), MAX_NAMED);
+            notes.push(format!("{}: restarts with the edited {names}", object.id));
             changed.extend(directories.iter().filter(|directory| directory.object == index));
             if definition.app().is_some() {
                 // Otherwise Marathon would discard the roots, and keep earlier instances if a failed edit is reverted.

@@ -208,7 +208,7 @@ fn judge(plan: &Plan, snapshot: &Snapshot) -> (Option<Separation>, Option<String
     let message = format!(
         "{name}: the networks in the files don't yet apply to {}; run `tepui compose -p {name} up -d` for all \
          services and profiles, with --prune for removed ones",
-        list(&lagging)
+        compose::first_few(&lagging, MAX_NAMED)
     );
     (Some(Separation::Partial), Some(message))
 }
@@ -253,20 +253,12 @@ pub fn complete(plan: &mut Plan, snapshot: &Snapshot, agents: &[AgentState], fin
         let problem = Location::default().problem(format!(
             "{}: networks may not separate the instances on {}, where the agent can't enforce them: {cause}",
             plan.stack.name,
-            list(&hosts)
+            compose::first_few(&hosts, MAX_NAMED)
         ));
         if is_new {
             findings.add_loss(LossKind::Ignored, "networks", problem);
         } else {
             findings.notes.push(problem);
         }
-    }
-}
-
-fn list(names: &[String]) -> String {
-    let first = names[..names.len().min(MAX_NAMED)].join(", ");
-    match names.len().saturating_sub(MAX_NAMED) {
-        0 => first,
-        more => format!("{first} and {more} more"),
     }
 }
