@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -224,10 +224,11 @@ impl Authenticator {
 
     /// Verifies a token, and then applies the revocations and limits of the access record, if there is one.
     fn check_token(&self, key: &Key, token: &str) -> Result<Principal, BadToken> {
-        let claims = key.current_claims(token, now())?;
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+        let claims = key.current_claims(token, now.as_secs_f64())?;
         let principal = Key::principal_of(&claims)?;
         match self.record.get().and_then(|source| (source.0)()) {
-            Some(record) => record.admit_token(principal, &claims, unix_time().as_secs()),
+            Some(record) => record.admit_token(principal, &claims, now.as_secs()),
             None => Ok(principal),
         }
     }
@@ -262,14 +263,6 @@ pub fn split_login(encoded: &str) -> Option<(String, String)> {
     let plain = String::from_utf8(STANDARD.decode(encoded).ok()?).ok()?;
     let (principal, secret) = plain.split_once(':')?;
     Some((principal.to_owned(), secret.to_owned()))
-}
-
-fn now() -> f64 {
-    unix_time().as_secs_f64()
-}
-
-pub(crate) fn unix_time() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 #[cfg(test)]

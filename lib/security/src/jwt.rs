@@ -135,7 +135,7 @@ impl Key {
             _ => unreachable!("a scope is a JSON object"),
         };
         claims.extend([("sub".to_owned(), name.into()), ("exp".to_owned(), end.into())]);
-        claims.insert("iat".to_owned(), crate::authenticator::unix_time().as_secs().into());
+        claims.insert("iat".to_owned(), std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().into());
         self.sign(&claims)
     }
 

@@ -1,7 +1,7 @@
 //! The master's SSO endpoints. They need no authentication.
 
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use axum::extract::{DefaultBodyLimit, Extension, State};
 use axum::response::{IntoResponse as _, Response};
@@ -147,7 +147,7 @@ impl SignOn {
             issuer: &description.issuer,
             client_id: &client.id,
             nonce: nonce.as_deref(),
-            now: now().as_secs_f64(),
+            now: UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64(),
         };
         let checked = expected.check(&tokens.id_token);
         let mut claims =
@@ -199,7 +199,7 @@ impl SignOn {
             .map_err(|why| internal_error(&error_chain(&why)))?;
         let Person { name, mut groups, .. } = person;
         let lifetime = self.settings.lifetime;
-        let expiry = now().saturating_add(lifetime).as_secs();
+        let expiry = UNIX_EPOCH.elapsed().unwrap_or_default().saturating_add(lifetime).as_secs();
 
         let sign = |groups: &[String]| {
             key.issue(&name, &TokenScope { groups: groups.to_vec(), limits: None }, expiry)
@@ -255,9 +255,4 @@ fn forbidden(why: &str) -> ErrorResponse {
 
 fn internal_error(why: &str) -> ErrorResponse {
     ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, why)
-}
-
-/// Time since 1970.
-fn now() -> std::time::Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }

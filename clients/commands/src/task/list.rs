@@ -1,6 +1,6 @@
 //! `tepui task list`: lists the tasks of all frameworks.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use clap::{ArgMatches, Command};
 use client::{Task, TaskList, TaskListWithJson, WithJson};
@@ -70,7 +70,7 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
         let ids: String = shown.map(|task| format!("{}\n", print::visible(&task.id))).collect();
         print::text(&ids)
     } else {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
         table(&shown.map(|task| &task.typed).collect::<Vec<_>>(), &agents, now.as_secs_f64(), is_wide).print()
     };
     finish(printed)

@@ -16,7 +16,6 @@ pub mod switch;
 pub mod users;
 
 use std::collections::BTreeSet;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{bail, ensure};
 use client::text::visible;
@@ -131,6 +130,5 @@ pub struct Host {
 
 /// The age of a time in seconds since the epoch.
 pub fn age(time: u64) -> String {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    model::time::rounded_duration(now.saturating_sub(time))
+    model::time::rounded_duration(authority::now().saturating_sub(time))
 }

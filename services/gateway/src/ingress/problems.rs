@@ -7,6 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use authority::now;
 use background::JoinSet;
 use discovery::DirectoryWatch;
 use model::problems::Severity;
@@ -16,7 +17,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::acme::{AcmeSettings, wildcard_of};
-use super::certificates::{CertificateStore, now};
+use super::certificates::CertificateStore;
 use super::outcomes::Monitor;
 use super::routes::{RoutingTable, Workload};
 

@@ -190,7 +190,7 @@ async fn the_cluster_ca_certifies_only_routed_names() {
     const DAY: u64 = 86_400;
     let dir = tempfile::tempdir().unwrap();
     let key = dir.path().join("ca.key");
-    let now = certificates::now();
+    let now = authority::now();
     std::fs::write(&key, authority::Signer::generate(now).unwrap().key).unwrap();
     let mut cluster = Cluster::start_with(|settings| settings.ca_key = Some(key.clone()));
     let app = App::start("one").await;

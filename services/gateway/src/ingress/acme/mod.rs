@@ -26,6 +26,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use authority::now;
 use background::JoinSet;
 use instant_acme::{CertificateIdentifier, ChallengeType};
 use model::Timestamp;
@@ -33,7 +34,7 @@ use model::problems::ProblemKind;
 use security::tls::Validity;
 use tokio::sync::watch;
 
-use super::certificates::{CertificateStore, now};
+use super::certificates::CertificateStore;
 use super::routes::RoutingTable;
 use attempt::{Effects, Orderer, Wanted};
 use names::{is_orderable, is_private};

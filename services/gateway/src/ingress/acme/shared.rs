@@ -13,13 +13,13 @@ use std::{fmt, io};
 
 use authority::Refusal;
 use authority::acme::{AcmeAction, AcmeCall, AcmeFile, AcmeReply, AcmeVersion};
+use authority::now;
 use serving::problems::{self, Problem, ProblemKind, Subject};
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
 use super::seal::SealingKey;
 use super::storage::Storage;
-use crate::ingress::certificates::now;
 
 /// Each poll renews this gateway's locks, so the interval must stay below their lifetime.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
+use authority::now;
 use bytes::Bytes;
 use http::header::RETRY_AFTER;
 use http::{HeaderMap, Request, Response, StatusCode};
@@ -14,8 +15,6 @@ use http_body_util::{BodyExt as _, Limited};
 use instant_acme::{BodyWrapper, BytesResponse, CertificateIdentifier, Error, HttpClient};
 use rustls::pki_types::CertificateDer;
 use serde_json::Value;
-
-use crate::ingress::certificates::now;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Largest response in bytes.

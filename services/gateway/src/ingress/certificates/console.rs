@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use authority::now;
 use rustls::CipherSuite;
 use rustls::crypto::ring::ALL_CIPHER_SUITES;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
-use super::{CertificateStore, now};
+use super::CertificateStore;
 
 /// Has no certificate for clients that need the one from the cluster's CA.
 #[derive(Debug)]

@@ -11,8 +11,8 @@ use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
+use authority::now;
 use rustls::server::ClientHello;
 use security::HotReload;
 use serving::problems::{Problem, ProblemKind, Subject};
@@ -168,11 +168,6 @@ fn warn_of_expiry(certificate: &Certificate) {
             certificate.file.display()
         );
     }
-}
-
-/// Seconds since 1970.
-pub(super) fn now() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
 #[cfg(test)]

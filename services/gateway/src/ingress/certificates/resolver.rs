@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use authority::now;
 use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
-use super::{CertificateStore, Issuer, now};
+use super::{CertificateStore, Issuer};
 use crate::ingress::acme::{ALPN_CHALLENGE, Challenges};
 
 /// Selects the certificate for each connection.
