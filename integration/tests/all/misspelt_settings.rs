@@ -92,11 +92,12 @@ fn a_gateway_starts_only_once_its_ingress_address_is_spelt_right() {
         refusal(&env, tepui(&env, &line).env("TEPUI_VISITORS_ADDRESS", &ip)),
         refusal(&env, tepui(&env, &line).env("MESOS_VISITORS_ADDRESS", &ip)),
         refusal(&env, tepui(&env, &line).arg("--config_dir").arg(env.dir().join("flags"))),
-        refusal(&env, tepui(&env, &line).arg(format!("--visitors_address={ip}"))),
     ];
     for text in refusals {
         assert!(text.contains("visitors_address'") && text.contains("ingress_address'"), "{text}");
     }
+    let text = refusal(&env, tepui(&env, &line).arg(format!("--visitors_address={ip}")));
+    assert!(text.contains("unexpected argument '--visitors_address'"), "{text}");
 
     let mut command = tepui(&env, &format!("{line} --ingress_http_port={}", ingress.port()));
     // `tepui dev` reads the second one.

@@ -7,9 +7,6 @@ use model::flags::Flag;
 
 use super::{FlagSet, negated};
 
-/// Marks the hidden arguments that exist only to be refused.
-pub(super) const REFUSED_HEADING: &str = "Refused";
-
 #[derive(Debug)]
 pub struct ComponentFlags {
     pub accepted: Vec<ComponentFlag>,
@@ -63,8 +60,7 @@ impl FlagSet {
             };
         let refused = self
             .refused()
-            .map(|(name, _)| Arg::new(name).long(name).alias(negated(name)).num_args(0..=1))
-            .map(|arg| arg.hide(true).help_heading(REFUSED_HEADING));
+            .map(|(name, _)| Arg::new(name).long(name).alias(negated(name)).hide(true).num_args(0..=1));
         let help_arg = |name: &'static str| Arg::new(name).long(name);
         command
             .mut_args(with_heading)

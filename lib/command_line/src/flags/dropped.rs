@@ -9,9 +9,8 @@ use std::collections::BTreeSet;
 use clap::Command;
 use client::context::TOKEN_VARIABLE;
 
-use super::components::REFUSED_HEADING;
 use super::unknown::{has_another_word, is_misspelt, words};
-use super::{BadUsage, FlagSet, Flags, spelling};
+use super::{BadUsage, FlagSet, Flags, READ_FROM_VARIABLE, spelling};
 
 /// Parts of the names of the flags that restrict access, or say where the state is.
 const PROTECTIONS: [&str; 15] = [
@@ -40,9 +39,7 @@ fn is_protection(name: &str) -> bool {
 
 /// The names that `command` and its subcommands read from variables, without the prefix.
 fn names_in_use(command: &Command) -> BTreeSet<String> {
-    let flags = command
-        .get_arguments()
-        .filter(|arg| arg.get_action().takes_values() && arg.get_help_heading() != Some(REFUSED_HEADING));
+    let flags = command.get_arguments().filter(|arg| arg.get_value_hint() == READ_FROM_VARIABLE);
     let names = flags.filter_map(|arg| arg.get_long()).map(|name| name.replace('.', "_"));
     names.chain(command.get_subcommands().flat_map(names_in_use)).collect()
 }
@@ -62,8 +59,12 @@ impl FlagSet {
     ) -> Result<(), BadUsage> {
         let all_names = LazyCell::new(|| names_in_use(&program()));
         let is_unused = |name: &str| {
-            !self.names().any(|known| words(known) == words(name) && !name.contains(['.', '-']))
-                && !all_names.contains(name)
+            if self.names().any(|flag| flag.replace('.', "_") == name) {
+                return false;
+            }
+
+            // `workdir` is a flag of `tepui run`, but a daemon's user means `work_dir`.
+            self.names().any(|flag| words(flag).concat() == words(name).concat()) || !all_names.contains(name)
         };
 
         let mut refused = Vec::new();
@@ -88,7 +89,11 @@ impl FlagSet {
             }
         }
 
-        if refused.is_empty() { Ok(()) } else { Err(BadUsage::Refused(refused)) }
+        if refused.is_empty() {
+            return Ok(());
+        }
+        refused.push("if a variable isn't meant for this daemon, unset or rename it".to_owned());
+        Err(BadUsage::Refused(refused))
     }
 
     /// Whether a name with another program's prefix seems to be meant for a protection that isn't set. Tasks and scripts
@@ -179,6 +184,8 @@ mod tests {
         struct ClientFlags {
             /// Address.
             server_address: Option<String>,
+            /// Like the daemon's flag, without the underscore.
+            ingressaddress: Option<String>,
         }
     }
 
@@ -186,6 +193,8 @@ mod tests {
 
     fn program() -> Command {
         let client = FlagSet::of::<ClientFlags>().add_to(Command::new("show"));
+        // No variable sets a plain argument.
+        let client = client.arg(clap::Arg::new("acl").long("acl"));
         Command::new("tepui")
             .subcommand(DAEMON.add_to(Command::new("daemon")))
             .subcommand(Command::new("app").subcommand(client))
@@ -218,8 +227,8 @@ mod tests {
             ("TEPUI_ACLS_FILE", "acls"),
         ] {
             let text = refusal(&Flags::default(), variable, true).unwrap_or_default();
-            let is_named = text.starts_with(variable) && text.ends_with(&format!("did you mean '{flag}'?"));
-            assert!(is_named, "{variable}: {text}");
+            let is_named = text.starts_with(variable) && text.contains(&format!("did you mean '{flag}'?"));
+            assert!(is_named && text.ends_with("unset or rename it"), "{variable}: {text}");
         }
     }
 

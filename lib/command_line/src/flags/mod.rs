@@ -15,7 +15,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
 use client::context::ClusterContext;
 use model::flags::{BadFlag, Flag, FlagGroup, FlagType, FlagValues};
 use security::tls::flags::TlsFlags;
@@ -69,6 +69,9 @@ const SECRETS: [&str; 8] = [
     "notify_url",
     "zk_auth",
 ];
+
+/// Marks the arguments that a variable can set too. clap uses the hint for nothing else here.
+const READ_FROM_VARIABLE: ValueHint = ValueHint::Other;
 
 /// The flags that a command takes.
 #[derive(Clone, Copy, Debug)]
@@ -571,6 +574,7 @@ fn older_arg(flag: &Flag, former_name: &'static str) -> Arg {
 /// Makes the argument take one value. For a boolean the value is optional, and must follow a `=`.
 fn with_value(arg: Arg, flag: &Flag) -> Arg {
     let arg = arg.action(if LISTS.contains(&flag.name) { ArgAction::Append } else { ArgAction::Set });
+    let arg = arg.value_hint(READ_FROM_VARIABLE);
     match flag.form {
         FlagType::Bool => arg.num_args(0..=1).require_equals(true).default_missing_value("true"),
         _ => arg.num_args(1),
@@ -587,7 +591,12 @@ fn negation(name: &str) -> Arg {
 }
 
 fn ignored_arg(name: &'static str) -> Arg {
-    Arg::new(name).long(name).hide(true).num_args(0..=1).default_missing_value("")
+    Arg::new(name)
+        .long(name)
+        .hide(true)
+        .num_args(0..=1)
+        .default_missing_value("")
+        .value_hint(READ_FROM_VARIABLE)
 }
 
 #[cfg(test)]
