@@ -6,11 +6,13 @@
 use std::collections::BTreeMap;
 
 use api::definition::Definition;
+use api::labels::{EXISTING_PATHS_LABEL, FILLED_PATHS_LABEL};
 use compose::Project;
 use compose::stack::{Kind, Object};
 use compose::translate::ids;
 use model::overview::FieldChange;
-use model::stacks::SourceHashes;
+use model::stacks::{SourceHashes, StackSettings};
+use serde_json::Value;
 
 use super::restarts::{self, is_scaling, keeps_root};
 use super::source_hashes::{self, Fate, Verdict, Versions};
@@ -26,8 +28,6 @@ const MAYBE_UNEDITED: &str =
 /// The starts of the fields that the Marathon of 74e92c32f lets change at a restart. Until level 3.
 const RESTARTABLE_FIELDS: [&str; 7] =
     ["labels.", "mount ", "tmpfs", "secrets", "constraints", "dependencies", restarts::RESTART_FIELD];
-/// The other fields in which that release lets unchanged services lag behind its translation.
-const LAGGING_FIELDS: [&str; 3] = ["cpus", "security-opt", "oom-score-adj"];
 
 /// Turns the updates of unedited services into restarts, and records the sources in the plan's settings. There is no
 /// `project` in a rollback. `restart_keeps_roots` has Marathon's answers, by id.
@@ -136,12 +136,15 @@ impl Update {
             return Some(Fate::Replaced);
         }
 
-        let mut unrestartable = changes.iter().filter(|change| !is_restartable(change)).peekable();
         match self.restart_keeps_roots {
             Some(false) => return Some(Fate::Replaced),
-            None if unrestartable.peek().is_some() => {
-                let is_lag = unrestartable.all(|change| LAGGING_FIELDS.contains(&change.field.as_str()));
-                if self.is_rollback || (self.verdict == Verdict::Unknown && !is_lag) {
+            None if !changes.iter().all(is_restartable) => {
+                let is_edit = |change: &FieldChange| {
+                    let is_users_label =
+                        change.field.starts_with("labels.") && !change.field.starts_with("labels.tepui.");
+                    is_users_label || !(is_restartable(change) || is_lag(change, deployed, &plan.settings))
+                };
+                if self.is_rollback || changes.iter().any(is_edit) {
                     return Some(Fate::Replaced);
                 }
                 self.postpone(plan, deployed, options, findings);
@@ -157,22 +160,55 @@ impl Update {
 
     /// Leaves the app alone, since its Marathon would discard its files. Refuses that if the user wants more from it.
     fn postpone(&self, plan: &mut Plan, deployed: &Definition, options: &Options, findings: &mut Findings) {
-        let Object { id, location, definition, .. } = &plan.stack.objects[self.index];
+        let Object { id, location, .. } = &plan.stack.objects[self.index];
         let Action::Update(changes) = &plan.actions[self.index] else { return };
-        let is_wanted = |change: &FieldChange| is_scaling(change) || change.field == restarts::RESTART_FIELD;
-        let has_edited_files = definition.secret_files() != deployed.secret_files()
-            || changes.iter().any(|change| change.field.starts_with("mount "));
+        let (lags, others): (Vec<_>, Vec<_>) =
+            changes.iter().partition(|change| is_lag(change, deployed, &plan.settings));
+        let fields = Vec::from_iter(lags.iter().map(|change| change.field.as_str())).join(", ");
 
+        let cause = format!("a new version of tepui changes its {fields}");
         let advice = "--force_recreate updates it without its files";
-        if options.overwrite_files || has_edited_files || changes.iter().any(is_wanted) {
+        if options.overwrite_files || !others.is_empty() {
             findings.errors.push(location.problem(format!(
-                "{id} would lose its files to a new version of tepui; upgrade the servers first, or use `tepui compose` \
-                 with start, restart or scale; {advice}"
+                "{id} would lose its files, since {cause}; upgrade the servers first, or use `tepui compose` with start, \
+                 restart or scale; {advice}"
             )));
-        } else {
-            let message = format!("{id} stays as it is until the servers are upgraded; {advice}");
-            findings.notes.push(location.problem(message));
+            return;
+        }
+
+        let message =
+            format!("{id} stays as it is until the servers are upgraded, although {cause}; {advice}");
+        findings.notes.push(location.problem(message));
+        if !options.is_diff {
             plan.actions[self.index] = Action::Keep;
+        }
+    }
+}
+
+/// Whether a change only brings what 74e92c32f withholds from unchanged services. Until level 3.
+fn is_lag(change: &FieldChange, deployed: &Definition, settings: &StackSettings) -> bool {
+    // That release lists the apps that go without a feature. One that isn't listed has gained its key by an edit.
+    let is_listed = |feature: &str| {
+        settings.legacy.get(feature).is_none_or(|ids| ids.split(',').any(|id| id == deployed.id()))
+    };
+    let FieldChange { field, old, new } = change;
+    match field.as_str() {
+        "cpus" => *old == 0.1 && *new == 0.01,
+        "oom-score-adj" => old.is_null() && *new == "0" && is_listed("/lowest-oom-score"),
+        "security-opt" => {
+            let others = |options: &Value| -> Vec<String> {
+                let options = options.as_str().into_iter().flat_map(|text| text.split(", "));
+                options.filter(|option| !option.starts_with("apparmor")).map(str::to_owned).collect()
+            };
+            others(old) == others(new)
+                && !old.to_string().contains("apparmor")
+                && is_listed("/apparmor-unconfined")
+        }
+        _ => {
+            let label = field.strip_prefix("labels.").unwrap_or_default();
+            [EXISTING_PATHS_LABEL, FILLED_PATHS_LABEL].contains(&label)
+                && old.is_null()
+                && is_listed("/bind-sources")
         }
     }
 }

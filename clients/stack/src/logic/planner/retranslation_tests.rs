@@ -20,7 +20,15 @@ const WEB: &str = "services: {web: {image: 'web:1', environment: {PASSWORD: firs
 const EDITED: &str = "services: {web: {image: 'web:1', environment: {PASSWORD: second}}}";
 
 fn reply(fields: &[&str], restart_keeps_roots: Option<bool>) -> Replies {
-    let changes = fields.iter().map(|field| view(&json!({"field": field, "old": 1, "new": 2}))).collect();
+    let change = |field: &&str| {
+        view(&match *field {
+            "cpus" => json!({"field": field, "old": 0.1, "new": 0.01}),
+            "edited cpus" => json!({"field": "cpus", "old": 0.1, "new": 0.5}),
+            "security-opt" => json!({"field": field, "old": null, "new": "apparmor=unconfined"}),
+            _ => json!({"field": field, "old": 1, "new": 2}),
+        })
+    };
+    let changes = fields.iter().map(change).collect();
     let apps = vec![Diff { changes: Some(changes), restart_keeps_roots, ..Diff::default() }];
     Replies { workloads: Ok(StackDiff { apps, ..StackDiff::default() }), jobs: Vec::new() }
 }
@@ -198,19 +206,34 @@ fn rollback_keeps_the_files_only_if_it_undoes_a_translation() {
 fn marathon_of_the_last_release_gets_no_translation_that_costs_files() {
     for new_cluster in [with_hash, without_hash] {
         let mut cluster = new_cluster();
-        cluster.marathon = marathon!(["cpus", "labels.tepui.x"], None);
+        cluster.marathon = marathon!(["cpus", "security-opt"], None);
         let (postponed, findings) = plan(&mut cluster, WEB, &Options::default());
         assert_eq!(errors(&findings) + &postponed.describe(), "");
         assert!(findings.notes.iter().any(|note| note.message.contains("until the servers are upgraded")));
+
+        let diff = Options { is_diff: true, ..Options::default() };
+        assert!(plan(&mut cluster, WEB, &diff).0.has_changes());
 
         cluster.marathon = marathon!(["cpus", "instances"], None);
         assert!(errors(&plan(&mut cluster, WEB, &Options::default()).1).contains("would lose its files"));
 
         cluster.marathon = marathon!(["labels.tepui.x"], None);
         assert!(up_keeps_files(cluster, WEB));
+    }
+}
 
-        let mut cluster = new_cluster();
-        cluster.marathon = marathon!(["cpus", "env.PASSWORD"], None);
+#[test]
+fn marathon_of_the_last_release_gets_every_edit() {
+    let edits: [fn(&DryRun) -> _; 4] = [
+        marathon!(["edited cpus"], None),
+        marathon!(["cpus", "env.PASSWORD"], None),
+        marathon!(["cpus", "labels.tier"], None),
+        marathon!(["security-opt"], None),
+    ];
+    for marathon in edits {
+        let mut cluster = without_hash();
+        settings(&mut cluster).legacy.insert("/apparmor-unconfined".to_owned(), "/shop/other".to_owned());
+        cluster.marathon = marathon;
         assert!(!up_keeps_files(cluster, EDITED));
     }
 }
