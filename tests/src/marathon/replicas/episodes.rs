@@ -188,6 +188,9 @@ impl Episodes {
 
         let mut hosts = sim.store.instances.values().map(host_of);
         ensure(hosts.all(|host| Some(host) != sim.residents.drained), "a replica stays on a drained agent")?;
+        // An update stops an instance at once if Marathon doesn't know that it runs.
+        let has_started = sim.store.instances.values().all(|instance| instance.started.is_some());
+        ensure(has_started, "Marathon waits for the start of an instance")?;
         sim.final_state(&[PathId::new(WAITING)].into())
     }
 
