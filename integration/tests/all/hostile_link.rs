@@ -120,10 +120,10 @@ fn attach(to: SocketAddr) -> Connection {
 fn register(to: SocketAddr, name: &str, more: &[u8]) -> Connection {
     let mut connection = attach(to);
     connection.send_data(&message(0, &[&registration(name), more].concat()), false);
-    connection.message().or_fail("the grants");
     let answer = connection.message().or_fail("an answer to a registration");
     let answer = FromMaster::decode(answer.as_slice()).or_fail("a message of the link");
-    assert!(matches!(answer.body, Some(link::from_master::Body::Registered(_))), "{answer:?}");
+    // An admitted agent gets the grants first.
+    assert!(matches!(answer.body, Some(link::from_master::Body::Grants(_))), "{answer:?}");
     connection
 }
 
