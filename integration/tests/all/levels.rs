@@ -42,13 +42,20 @@ fn commands_of_distant_levels_name_the_side_to_upgrade() {
 
     let remedies = [Some("upgrade tepui on your machine"), None, None, None, Some("upgrade the cluster")];
     for (level, remedy) in (LEVEL - 2..).zip(remedies) {
-        for (noun, flag, server) in [
-            ("agents", "master", cluster.master()),
-            ("app", "marathon", marathon.address()),
-            ("job", "chronos", chronos.address()),
+        for (command, flag, server) in [
+            (&["status"][..], "master", cluster.master()),
+            (&["agents", "list"], "master", cluster.master()),
+            (&["app", "list"], "marathon", marathon.address()),
+            (&["job", "list"], "chronos", chronos.address()),
         ] {
+            // The exit code of `status` also depends on the problems of the host.
+            if command == ["status"] && remedy.is_none() {
+                continue;
+            }
+
             let flag = format!("--{flag}={}", relay_as_level(server, level));
-            let output = cluster.tepui(&[noun, "list", &flag]).wait().expect(i32::from(remedy.is_some()));
+            let output =
+                cluster.tepui(&[command, &[&flag]].concat()).wait().expect(i32::from(remedy.is_some()));
 
             if let Some(remedy) = remedy {
                 assert!(output.stderr.contains(remedy) && output.stderr.lines().count() == 1, "{output:?}");

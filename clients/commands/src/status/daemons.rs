@@ -46,6 +46,6 @@ async fn problems_in(
     request: impl Future<Output = client::Result<HttpResponse>>,
 ) -> anyhow::Result<Vec<Problem>> {
     let response = tokio::time::timeout(TIMEOUT, request).await??;
-    ensure!(response.status.is_success(), "it answers {}", response.status);
+    ensure!(response.status.is_success(), "it answers {} {}", response.status, response.message());
     Ok(serde_json::from_slice::<ProblemList>(&response.body)?.problems)
 }
