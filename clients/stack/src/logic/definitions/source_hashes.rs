@@ -122,9 +122,14 @@ pub enum Fate {
 
 /// The entries of an app while a plan is carried out, when it may have either definition.
 pub fn while_deploying(entries: &[SourceHash], hashes: &Hashes, fate: Fate) -> Vec<SourceHash> {
-    let unknown = |hash: &String| SourceHash { source: String::new(), definitions: vec![hash.clone()] };
-    let current = matching(entries, hashes).next().cloned().or(hashes.deployed.as_ref().map(unknown));
     let new = |definitions| SourceHash { source: hashes.source.clone(), definitions };
+    let unknown =
+        hashes.deployed.clone().map(|hash| SourceHash { source: String::new(), definitions: vec![hash] });
+    let current = match matching(entries, hashes).next() {
+        // A definition that another command has made is not remembered, or it would pass for a translation next time.
+        None if fate == Fate::Replaced && !entries.is_empty() => None,
+        entry => entry.cloned().or(unknown),
+    };
     let Some(current) = current else { return vec![new(vec![hashes.planned.clone()])] };
     if fate == Fate::Replaced {
         return vec![new(vec![hashes.planned.clone()]), current];
