@@ -111,9 +111,11 @@ pub fn restart_if_unchanged(plan: &mut Plan, index: usize, deployed: &Definition
 }
 
 /// Makes an update of a service with kept roots a restart, whatever it changes.
-pub fn turn_into_restart(plan: &mut Plan, index: usize, deployed: &Definition, reason: &str) {
+pub fn turn_into_restart(plan: &mut Plan, index: usize, deployed: &Definition, reason: Option<&str>) {
     raise_only_restarts(&mut plan.stack.objects[index].definition, deployed);
-    add_reason(&mut plan.actions[index], reason);
+    if let Some(reason) = reason {
+        add_reason(&mut plan.actions[index], reason);
+    }
 }
 
 fn raise_only_restarts(definition: &mut Definition, deployed: &Definition) {

@@ -154,6 +154,8 @@ impl Update {
         }
 
         let reason = if self.verdict == Verdict::Unedited { UNEDITED } else { MAYBE_UNEDITED };
+        // Unrecognized instances lose their files in any case, which the plan says already.
+        let reason = if plan.unrecognized.contains(&self.index) { None } else { Some(reason) };
         restarts::turn_into_restart(plan, self.index, deployed, reason);
         Some(Fate::Retranslated)
     }

@@ -6,7 +6,7 @@ use compose::stack::{Object, Stack};
 use model::overview::FieldChange;
 use serde_json::Value;
 
-use super::restarts::{RESTART_FIELD, raise_generation};
+use super::restarts::{RESTART_FIELD, keeps_root, raise_generation};
 use crate::logic::planner::plan::Plan;
 use crate::logic::planner::snapshot::Snapshot;
 
@@ -26,8 +26,14 @@ pub fn change(object: &Object, count: u32, snapshot: &Snapshot) -> Option<FieldC
     } else {
         ""
     };
-    let reason =
-        format!("because {counted} newer than the restored backup, and may run another definition{risk}");
+    let loss = if keeps_root(&deployed.definition) {
+        "; its files outside volumes are lost, unless `tepui compose cp` saves them first"
+    } else {
+        ""
+    };
+    let reason = format!(
+        "because {counted} newer than the restored backup, and may run another definition{risk}{loss}"
+    );
     Some(FieldChange { field: RESTART_FIELD.to_owned(), old: Value::Null, new: reason.into() })
 }
 

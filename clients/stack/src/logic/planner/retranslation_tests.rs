@@ -125,6 +125,29 @@ fn service_without_a_hash_keeps_its_files_if_its_digest_is_the_same() {
 }
 
 #[test]
+fn change_by_hand_is_replaced_each_time() {
+    let mut cluster = with_hash();
+    for _ in 0..3 {
+        deployed(&mut cluster).app_mut().unwrap().mem = 999.into();
+        let (plan, _) = plan(&mut cluster, WEB, &Options::default());
+        assert!(!is_kept(&mut cluster, &plan));
+        deploy(&mut cluster, WEB);
+    }
+}
+
+#[test]
+fn plan_promises_no_files_to_instances_that_are_newer_than_a_restored_backup() {
+    let mut cluster = without_hash();
+    cluster.marathon = |_| {
+        let mut replies = reply(&["env.PASSWORD"], Some(true));
+        replies.workloads.as_mut().unwrap().apps[0].unrecognized_instances = 1;
+        Ok(replies)
+    };
+    let text = plan(&mut cluster, EDITED, &Options::default()).0.describe();
+    assert!(text.contains("files outside volumes are lost") && !text.contains("with its files"), "{text}");
+}
+
+#[test]
 fn hashes_count_only_with_their_key() {
     for key in [Some("rotated"), None] {
         let mut cluster = with_hash();
