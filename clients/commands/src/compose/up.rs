@@ -14,6 +14,7 @@ use compose::Options;
 use model::flags::invalid_flag;
 use model::time::parse_duration_or_number;
 use stack::Clients;
+use stack::logic::planner::services::ServiceSelection;
 
 use super::logs::{StackLogs, no_prefix_argument};
 use super::project::Scope;
@@ -91,11 +92,13 @@ fn read_scale(matches: &ArgMatches) -> Result<BTreeMap<String, u32>, CommandErro
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> CommandResult {
     let request = Request {
-        services: all_values(matches, "service"),
-        no_deps: matches.get_flag("no_deps"),
-        scale: read_scale(matches)?,
-        recreate: matches.get_flag("force_recreate"),
-        no_recreate: matches.get_flag("no_recreate"),
+        selection: ServiceSelection {
+            named: all_values(matches, "service"),
+            no_deps: matches.get_flag("no_deps"),
+            scale: read_scale(matches)?,
+            recreate: matches.get_flag("force_recreate"),
+            no_recreate: matches.get_flag("no_recreate"),
+        },
         prune: matches.get_flag("remove_orphans"),
         rerun: true,
         uses_prebuilt: true,

@@ -31,7 +31,6 @@
 //! A failure after `Begin` undoes nothing, except with `--rollback`. Each step can be repeated, so the same command resumes.
 //! A service that was [broken](stack::logic::health::broken) before fails the command only after the last step.
 
-use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Instant;
 
@@ -93,12 +92,7 @@ pub fn describe(command: Command) -> Command {
 /// What `tepui compose up` adds to the flags.
 #[derive(Debug, Default)]
 pub struct Request {
-    /// Only these services and their dependencies; empty for all.
-    pub services: Vec<String>,
-    pub no_deps: bool,
-    pub scale: BTreeMap<String, u32>,
-    pub recreate: bool,
-    pub no_recreate: bool,
+    pub selection: ServiceSelection,
     pub prune: bool,
     /// Also start the services that have finished with success.
     pub rerun: bool,
@@ -116,9 +110,8 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 
 /// Plans and applies a stack under its lease, in the steps of the diagram above. `tepui compose up` uses it too.
 pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> CommandResult {
-    let Request { services, no_deps, scale, recreate, no_recreate, prune, rerun, wait, .. } = request;
+    let Request { selection, prune, rerun, wait, .. } = request;
     let run_flags: RunFlags = flags.typed();
-    let selection = ServiceSelection { named: services, no_deps, scale, recreate, no_recreate };
     let mut options =
         Options { volumes: run_flags.volumes.get()?, selection, ..planning::read_options(flags)? };
     options.prune |= prune;
