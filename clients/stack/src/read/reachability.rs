@@ -31,19 +31,7 @@ pub struct Reachability {
 }
 
 impl Reachability {
-    /// Checks the ports behind an app's routes and its published ones. Waits until `deadline` while one is closed.
-    pub async fn of_service(
-        marathon: &Marathon,
-        master: &Master,
-        app: &str,
-        deadline: Instant,
-    ) -> Reachability {
-        let mut found = Reachability::fetch(marathon, app).await;
-        found.await_ports(master, deadline).await;
-        found
-    }
-
-    /// The same for the routes alone.
+    /// Checks the ports behind an app's routes. Waits until `deadline` while one is closed.
     pub async fn of_routes(
         marathon: &Marathon,
         master: &Master,
@@ -140,7 +128,7 @@ impl Reachability {
         routes.flat_map(|address| &address.ports).chain(&self.list.published).cloned().collect()
     }
 
-    async fn await_ports(&mut self, master: &Master, deadline: Instant) {
+    pub(crate) async fn await_ports(&mut self, master: &Master, deadline: Instant) {
         let mut ports = self.ports();
         let mut pause = FIRST_PAUSE;
         loop {

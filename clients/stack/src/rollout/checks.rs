@@ -150,7 +150,8 @@ impl Checks<'_> {
         let has_no_ports = app.container.port_mappings.get().is_some_and(Vec::is_empty);
         let mut found = Reachability::default();
         if app.tasks_running > 0 && (app.pod.is_some() || !has_no_ports) {
-            found = Reachability::of_service(marathon, master, &app.id, deadline).await;
+            found = Reachability::fetch(marathon, &app.id).await;
+            found.await_ports(master, deadline).await;
             found.ask_gateway(master, app).await;
         }
 
