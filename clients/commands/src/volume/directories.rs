@@ -231,7 +231,7 @@ impl Attachment<'_> {
     /// Returns false if the app keeps an earlier copy instead.
     pub(super) async fn run(&self, volumes: &[Volume], requested: &[&Volume]) -> anyhow::Result<bool> {
         let Attachment { session, app, .. } = *self;
-        let app_volumes = handover::fetch_app(session, app).await?;
+        let app_volumes = handover::fetch_app(&session.marathon, app).await?;
         let directories = match_names(&app_volumes, volumes, requested)?;
         let mut uuid = hash(directories.values().map(|directory| directory.volume.as_str()));
         let earlier = instance_with_copy(&app_volumes, &uuid);

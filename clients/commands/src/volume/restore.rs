@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use api::{PathId, ReservationId};
 use clap::{Arg, ArgMatches, Command};
-use client::{AgentClient, AppVolumes, Marathon, Master, Volumes, json_request};
+use client::{AgentClient, Marathon, Master, json_request};
 use command_line::connection::{self, Connection, MarathonFlag, with_master};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, finish, usage};
@@ -16,10 +16,9 @@ use model::overview::VolumeState;
 use model::volumes::transfers::Step;
 use serde_json::{Value, json};
 use stack::read::trashed::fetch_trash;
-use stack::volumes::handover::seal_replaced;
+use stack::volumes::handover::{fetch_app, seal_replaced};
 use stack::volumes::listing::fetch_all;
 use stack::volumes::session::transfer;
-use stack::volumes::users::retry;
 use stack::volumes::{Kind, Volume};
 use wire::query::encode;
 
@@ -270,16 +269,9 @@ impl Restore<'_> {
         json!({"app": self.app, "reservation": reservation, "agentId": volume.agent_id, "instance": self.instance})
     }
 
-    async fn fetch_app(&self) -> anyhow::Result<AppVolumes> {
-        let listed: Volumes = retry(|| self.marathon.get("/v2/volumes")).await?;
-        let found = listed.apps.into_iter().find(|app| app.id == self.app.as_str());
-        found
-            .with_context(|| format!("there is no app {} with persistent volumes; create it first", self.app))
-    }
-
     /// Makes volumes of the app from a trashed one and those of the same reservation. Returns their reservation.
     async fn recreate(&self, volumes: &[Volume], volume: &Volume) -> anyhow::Result<String> {
-        let app = self.fetch_app().await?;
+        let app = fetch_app(self.marathon, self.app).await?;
         let names: Vec<&str> = app.names.iter().map(String::as_str).collect();
 
         let sibling = |name: &str| {
@@ -343,7 +335,7 @@ impl Restore<'_> {
         let suffix = id.uuid.to_string();
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let app = self.fetch_app().await?;
+            let app = fetch_app(self.marathon, self.app).await?;
             let new_volume = app.volumes.iter().find(|row| row.persistence_id.ends_with(&suffix));
             let new_volume = new_volume.context(
                 "the agent has no free disk of the right type and size, or the leader has changed; the data is unchanged",

@@ -37,8 +37,8 @@ pub fn new_reservation(app: &PathId) -> anyhow::Result<ReservationId> {
     Ok(ReservationId { app: app.clone(), uuid: Uuid::from_bytes(model::random::uuid_v4(bytes)) })
 }
 
-pub async fn fetch_app(session: &Session, app: &PathId) -> anyhow::Result<AppVolumes> {
-    let listed: Volumes = retry(|| session.marathon.get("/v2/volumes")).await?;
+pub async fn fetch_app(marathon: &Marathon, app: &PathId) -> anyhow::Result<AppVolumes> {
+    let listed: Volumes = retry(|| marathon.get("/v2/volumes")).await?;
     let found = listed.apps.into_iter().find(|entry| entry.id == app.as_str());
     found.with_context(|| format!("there is no app {app} with persistent volumes; create it first"))
 }
@@ -50,7 +50,7 @@ pub async fn plan(
     instance: Option<&str>,
     parts: &mut [Part],
 ) -> anyhow::Result<Handover> {
-    let app_volumes = fetch_app(session, app).await?;
+    let app_volumes = fetch_app(&session.marathon, app).await?;
     let reservation = new_reservation(app)?;
     let mut parts: Vec<&mut Part> = parts.iter_mut().filter(|part| part.volume.path().is_none()).collect();
     ensure!(app_volumes.names.len() <= parts.len(), "{app} has further volumes, which would start empty");

@@ -235,7 +235,7 @@ impl<'a> Switch<'a> {
         };
         let deadline = Instant::now() + ANSWER_TIMEOUT;
         loop {
-            let rows = handover::fetch_app(self.session, &app).await?.volumes;
+            let rows = handover::fetch_app(&self.session.marathon, &app).await?.volumes;
             if rows.iter().any(|row| {
                 is_new(&row.persistence_id)
                     && ![VolumeState::Replaced, VolumeState::BeingCreated].contains(&row.state)
