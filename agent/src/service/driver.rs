@@ -197,7 +197,7 @@ impl EventLoop {
                     None => continue,
                 },
                 Some(event) = event_sources.link.recv() => event,
-                () = sleep_until(self.state.next_wakeup()) => Event::Tick,
+                () = clock::sleep_until(self.state.next_wakeup()) => Event::Tick,
                 _ = disk_watch.tick() => match crate::resources::disk_usage(&self.work_dir) {
                     Some(used) => Event::DiskUsage { used },
                     None => continue,
@@ -392,13 +392,5 @@ impl EventLoop {
             }
             End::Stop => Ok(()),
         }
-    }
-}
-
-/// Sleeps until the given time, or forever without one.
-async fn sleep_until(when: Option<model::Instant>) {
-    match when {
-        Some(when) => tokio::time::sleep(clock::until(when)).await,
-        None => std::future::pending().await,
     }
 }

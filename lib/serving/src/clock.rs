@@ -24,6 +24,14 @@ pub fn until(when: Instant) -> Duration {
     when.since(ORIGIN + FIRST_READING.elapsed())
 }
 
+/// Sleeps until `when`, or forever if there is none.
+pub async fn sleep_until(when: Option<Instant>) {
+    match when {
+        Some(when) => tokio::time::sleep(until(when)).await,
+        None => std::future::pending().await,
+    }
+}
+
 /// CPU time of the calling thread.
 pub fn thread_cpu_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use background::JoinError;
 use coordination::Leader;
-use model::{Instant, Moment};
+use model::Moment;
 use serving::clock;
 use tokio::sync::{mpsc, watch};
 
@@ -46,7 +46,7 @@ impl EventLoop {
                     self.read_candidates();
                     needs_lookup = true;
                 }
-                () = wait(self.state.next_wakeup()) => batch.push(Event::Timer),
+                () = clock::sleep_until(self.state.next_wakeup()) => batch.push(Event::Timer),
                 _ = refresh.tick() => {
                     hosts.forget();
                     needs_lookup = true;
@@ -91,12 +91,4 @@ impl EventLoop {
 /// Whether an event may bring a new host name.
 fn may_name_host(event: &Event) -> bool {
     matches!(event, Event::Subscribed { .. } | Event::FrameworkAdded(..))
-}
-
-/// Sleeps until `deadline`, or forever if there is none.
-async fn wait(deadline: Option<Instant>) {
-    match deadline {
-        Some(deadline) => tokio::time::sleep(clock::until(deadline)).await,
-        None => std::future::pending().await,
-    }
 }
