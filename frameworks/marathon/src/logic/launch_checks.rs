@@ -153,7 +153,7 @@ fn are_alike(needs: &[Needs], others: &[Needs]) -> bool {
     needs.iter().map(without_image).eq(others.iter().map(without_image))
 }
 
-fn meets_constraints(goal: &Goal, agent: &Agent) -> bool {
+pub(super) fn meets_constraints(goal: &Goal, agent: &Agent) -> bool {
     goal.spec.constraints.iter().all(|constraint| constraint.rule.allows(agent.value(&constraint.field)))
 }
 

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use routing::claims::Claim;
-use routing::labels::{self, EntryPoints, HostPattern, PathPattern};
+use routing::labels::{self, EntryPoints, RouteAddress};
 use serde_json::{Value, json};
 
 use crate::logic::spec::Spec;
@@ -13,19 +13,10 @@ use crate::logic::{AppState, PathId, SharedSpec, Version, View};
 /// The default of the gateway's `--ingress_group`.
 pub(super) const GROUP: &str = "external";
 
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
-    host: HostPattern,
-    path: PathPattern,
-    is_encrypted: bool,
-}
-
-impl Place {
-    /// Whether an app's address, in lower case, names this place.
-    fn has_address(&self, address: &str) -> bool {
-        let Some(path) = address.strip_prefix(&self.host.to_string()) else { return false };
-        path.eq_ignore_ascii_case(self.path.text().trim_end_matches('/'))
-    }
+/// Whether an app's address, in lower case, names a place.
+fn has_address(place: &RouteAddress, address: &str) -> bool {
+    let Some(path) = address.strip_prefix(&place.host.to_string()) else { return false };
+    path.eq_ignore_ascii_case(place.path.text().trim_end_matches('/'))
 }
 
 /// An app's rank at a place. As in the gateway, the greatest wins: the larger weight, then the app that had
@@ -38,11 +29,11 @@ struct Rank<'a> {
 }
 
 /// The rank of an app at each of its places.
-fn ranks<'a>(id: &'a PathId, app: &AppState, spec: &SharedSpec) -> BTreeMap<Place, Rank<'a>> {
+fn ranks<'a>(id: &'a PathId, app: &AppState, spec: &SharedSpec) -> BTreeMap<RouteAddress, Rank<'a>> {
     let first_version = app.record.versions.last().map(|past| past.version);
     let added = app.added_routes(spec);
 
-    let rank = |(place, weight): (Place, i64)| {
+    let rank = |(place, weight): (RouteAddress, i64)| {
         let since = added.get(&Claim::path(&place.host, &place.path)).copied().or(first_version);
         (place, Rank { weight, since: Reverse(since), app: Reverse(id) })
     };
@@ -54,7 +45,7 @@ pub fn mark_lost_addresses(view: &View, id: &PathId, addresses: &mut Value) {
     let winners = winners(view, id);
     for entry in addresses.as_array_mut().into_iter().flatten() {
         let address = entry["address"].as_str().unwrap_or_default().to_ascii_lowercase();
-        let matching = winners.iter().filter(|(place, _)| place.has_address(&address));
+        let matching = winners.iter().filter(|(place, _)| has_address(place, &address));
         let apps: Vec<&PathId> = matching.map(|(_, winner)| winner.app.0).collect();
         if !apps.contains(&id)
             && let Some(rival) = apps.first()
@@ -65,7 +56,7 @@ pub fn mark_lost_addresses(view: &View, id: &PathId, addresses: &mut Value) {
 }
 
 /// For each place of an app, the one that gets its requests: the app itself, or a rival with instances.
-fn winners<'a>(view: &'a View, id: &'a PathId) -> BTreeMap<Place, Rank<'a>> {
+fn winners<'a>(view: &'a View, id: &'a PathId) -> BTreeMap<RouteAddress, Rank<'a>> {
     let Some((app, goal)) = view.run_spec(id) else { return BTreeMap::new() };
     let mut winners = ranks(id, app, &goal.spec);
     if winners.is_empty() {
@@ -88,14 +79,14 @@ fn winners<'a>(view: &'a View, id: &'a PathId) -> BTreeMap<Place, Rank<'a>> {
 }
 
 /// The weight with which an app claims each host and path at the gateway.
-fn weights(spec: &Spec) -> BTreeMap<Place, i64> {
+fn weights(spec: &Spec) -> BTreeMap<RouteAddress, i64> {
     let mut weights = BTreeMap::new();
     for exposure in spec.named_tasks().iter().flat_map(|task| labels::read(&task.labels, GROUP).http) {
         for host in &exposure.hosts {
             for path in &exposure.paths {
                 // Plain HTTP is always claimed, and HTTPS too unless the route is for HTTP only.
                 for is_encrypted in [false, exposure.entry_points != EntryPoints::Http] {
-                    let place = Place { host: host.clone(), path: path.clone(), is_encrypted };
+                    let place = RouteAddress { host: host.clone(), path: path.clone(), is_encrypted };
                     weights.entry(place).or_insert(exposure.weight);
                 }
             }

@@ -20,7 +20,7 @@ use model::{AgentId, Instant, Moment};
 
 use super::{KnownReplica, Route, Vacancy, needs, number_in};
 use crate::logic::constraints::Spread;
-use crate::logic::event::Agent;
+use crate::logic::launch_checks::meets_constraints;
 use crate::logic::moves::stops_first;
 use crate::logic::named_volumes::{VolumePlaces, excludes};
 use crate::logic::plan::{Availability, InstanceView, update_bounds};
@@ -233,7 +233,7 @@ impl<'a> Planner<'a> {
         if grows || self.fallback.is_some() {
             let places = self.places(record);
             if self.may_stay(record, &places)
-                && self.meets_constraints(&instance.record.agent)
+                && meets_constraints(self.goal, &instance.record.agent)
                 && (self.is_bound(record, &places) || !self.has_other_agent(record))
             {
                 need = self.need(record, true);
@@ -447,14 +447,6 @@ impl<'a> Planner<'a> {
         self.state.volumes.places_of(&self.state.settings, self.id, self.goal, number)
     }
 
-    fn meets_constraints(&self, agent: &Agent) -> bool {
-        self.goal
-            .spec
-            .constraints
-            .iter()
-            .all(|constraint| constraint.rule.allows(agent.value(&constraint.field)))
-    }
-
     /// Whether the goal can use a replica's room, now or once passing obstacles are gone.
     fn may_stay(&self, record: &ReplicaRecord, places: &VolumePlaces) -> bool {
         let spec = &*self.goal.spec;
@@ -465,7 +457,7 @@ impl<'a> Planner<'a> {
                 .state
                 .last_offers
                 .get(&record.agent)
-                .is_none_or(|last| self.meets_constraints(&last.offer.agent))
+                .is_none_or(|last| meets_constraints(self.goal, &last.offer.agent))
     }
 
     /// Whether a replica both gets and hands over host ports in its deployment. Two such would each wait for the other to stop.
@@ -510,7 +502,7 @@ impl<'a> Planner<'a> {
     fn has_other_agent(&self, record: &ReplicaRecord) -> bool {
         let agents = self.suitable_agents.get_or_init(|| {
             let suitable = self.state.last_offers.iter().filter(|(_, last)| {
-                self.meets_constraints(&last.offer.agent)
+                meets_constraints(self.goal, &last.offer.agent)
                     && last.unfit(self.now, &self.state.settings, &self.goal.spec).is_none()
             });
             suitable.map(|(agent, _)| agent.clone()).take(2).collect()
