@@ -33,7 +33,7 @@ use std::time::{Duration, Instant};
 
 use http::{Request, Response, StatusCode};
 use model::Timestamp;
-use security::{Caller, RequestGuard};
+use security::{Caller, ClientRights, RequestGuard};
 use serde_json::{Value, json};
 use serving::audit::{self, AuditLog};
 use serving::body::{Body, BodyReader};
@@ -90,16 +90,6 @@ impl ServerInfo {
             config: config.clone(),
         }
     }
-}
-
-/// Identity and rights of a client whose request comes through the master, as the master reports them.
-#[derive(Clone, Debug)]
-pub(crate) struct ClientRights {
-    /// Whether the master has authenticated the client.
-    pub(crate) authenticated: bool,
-    /// Whether the client may use endpoints that change something.
-    pub(crate) may_write: bool,
-    pub(crate) caller: Caller,
 }
 
 /// Maximum number of views that are encoded at the same time: each may take large buffers.

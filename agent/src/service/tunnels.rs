@@ -9,8 +9,8 @@ use std::time::Duration;
 use bytes::BytesMut;
 use http::header::{HeaderValue, RETRY_AFTER};
 use http::{Response, StatusCode};
-use security::Caller;
 use security::access::TokenScope;
+use security::{Caller, ClientRights};
 use serving::body::Body;
 use serving::responses::text;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadHalf, WriteHalf};
@@ -21,7 +21,7 @@ use tonic::transport::{Channel, Error};
 use wire::link::agent_tunnel_client::AgentTunnelClient;
 use wire::link::{MAX_PIECE, OpenTunnel, Piece};
 
-use crate::api::{Api, ClientRights};
+use crate::api::Api;
 
 /// Maximum number of concurrent tunnels. With `MAX_REFUSALS` it equals the master's limit of streams per connection.
 const MAX_TUNNELS: usize = 128;

@@ -42,6 +42,16 @@ impl Caller {
     }
 }
 
+/// A client whose request reaches an agent through the master, and its rights as the master reports them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientRights {
+    /// Whether the master has authenticated the client.
+    pub authenticated: bool,
+    /// Whether the client may use endpoints that change something.
+    pub may_write: bool,
+    pub caller: Caller,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -54,7 +54,7 @@ pub mod tls;
 
 pub use auth_header::AuthHeader;
 pub use browser_sessions::BrowserSessions;
-pub use caller::Caller;
+pub use caller::{Caller, ClientRights};
 pub use file::{BadFile, readable_secret};
 pub use forwarded_client::{ForwardedClient, client_address, last_forwarded_for};
 pub use hot_reload::{HotReload, await_optional};

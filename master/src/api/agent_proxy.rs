@@ -7,13 +7,13 @@
 use http::header::{CONTENT_SECURITY_POLICY, HOST, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderMap, Request, Response, StatusCode, Uri};
 use model::AgentId;
-use security::{Caller, TlsPeer};
+use security::{Caller, ClientRights, TlsPeer};
 use serving::server::ConnectionHandle;
 use wire::media::FROM_AGENT;
 
 use super::{Api, Body, ErrorResponse, HttpRequest, HttpResult};
 use crate::config::{READONLY, READWRITE};
-use crate::service::{ClientRights, TunnelError};
+use crate::service::TunnelError;
 
 /// Request headers that are forwarded to the agent.
 const REQUEST_HEADERS: &[&str] = &[

@@ -7,10 +7,9 @@ use std::time::Duration;
 use hyper::client::conn::http1::SendRequest;
 use locking::lock;
 use model::AgentId;
+use security::ClientRights;
 use serving::server::{ConnectionHandle, RequestBody};
 use tokio::time::Instant;
-
-use super::tunnels::ClientRights;
 
 /// Time after which an idle tunnel is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);

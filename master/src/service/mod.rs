@@ -63,7 +63,7 @@ pub use service_metrics::ServiceMetrics;
 pub use standby_grants::StandbyGrants;
 pub(crate) use transfers::seal_target;
 pub use transfers::{TransferError, Transfers};
-pub use tunnels::{ClientRights, TunnelError, Tunnels};
+pub use tunnels::{TunnelError, Tunnels};
 pub use view_reclaimer::SharedView;
 
 use crate::api::{Api, Drivers};

@@ -20,8 +20,8 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use locking::lock;
 use model::AgentId;
-use security::Caller;
 use security::access::TokenScope;
+use security::{Caller, ClientRights};
 use serving::server::{ConnectionHandle, RequestBody};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadHalf, WriteHalf};
 use tokio::sync::oneshot;
@@ -44,16 +44,6 @@ type Token = [u8; 16];
 
 /// The gRPC service as a tower service.
 pub type TunnelServer = AgentTunnelServer<Tunnels>;
-
-/// A client of an agent's API, and its rights.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClientRights {
-    /// Whether this master has authenticated the client.
-    pub authenticated: bool,
-    /// Whether the client may use endpoints that change something.
-    pub may_write: bool,
-    pub caller: Caller,
-}
 
 /// Error: there is no connection to an agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
