@@ -101,6 +101,7 @@ mod tests {
     use crate::logic::{AgentRegistration, Effect, Event, SchedulerEvent, StreamId, Subscription, fixture};
 
     const SECOND: Duration = Duration::from_secs(1);
+    const LOW_DISK: &str = "the disk is full: less than 1GB are free";
 
     /// A master with one agent on link 1 and a subscribed framework.
     struct Cluster {
@@ -146,7 +147,8 @@ mod tests {
                 release: String::new(),
                 incarnation: "i".to_owned(),
                 proof: Default::default(),
-                problem: problem.map(Unreadiness::new),
+                problem: problem
+                    .map(|text| Unreadiness { text: text.to_owned(), is_disk_full: text == LOW_DISK }),
             };
             cluster.give(Event::AgentRegisters { link: LinkId(1), registration: Box::new(registration) });
             cluster
@@ -207,7 +209,7 @@ mod tests {
     fn agent_below_min_free_disk_is_offered_only_to_frameworks_that_place_by_volumes() {
         let watch = v1::Label { key: model::volumes::WATCH_LABEL.to_owned(), value: Some("*".to_owned()) };
         for (labels, offers) in [(None, 0), (Some(v1::Labels { labels: vec![watch] }), 1)] {
-            let mut cluster = Cluster::with_labels(Some("the disk is full: less than 1GB are free"), labels);
+            let mut cluster = Cluster::with_labels(Some(LOW_DISK), labels);
             let low = Problem::warning(
                 ProblemKind::DiskBelowMinimum,
                 Subject::this_host(),

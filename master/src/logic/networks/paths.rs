@@ -1,7 +1,7 @@
 //! Decides from the agents' probes which paths of overlay networks are broken.
 //!
-//! A probe is a round trip, so a broken path fails those of both ends, and only that counts. An agent that is down,
-//! restarting answers no probes either, but it reports none. Where two hosts' MTUs differ, the
+//! A probe is a round trip, so a broken path fails those of both ends, and only that counts. An agent that is down
+//! or restarting answers no probes either, but it reports none. Where two hosts' MTUs differ, the
 //! smaller probe decides, as TCP agrees on that size.
 
 use core::net::SocketAddr;

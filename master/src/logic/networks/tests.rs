@@ -349,7 +349,11 @@ fn operators_create_and_remove_networks() {
     assert!(cluster.reason(2).contains("`tepui network create vnet1"), "{}", cluster.reason(2));
     assert_eq!(cluster.create(&new_network("vnet1", "10.0.0.0/24")), Ok(()));
     assert_eq!(cluster.assigned(2), "1: vnet1 10.0.0.247-10.0.0.254 +10.0.0.9");
-    conflict(cluster.remove("vnet1"), "tasks use network 'vnet1' on a2");
+    let action = OperatorAction::Network(NetworkAction::Remove("vnet1".to_owned()));
+    cluster.step(Event::Operator { call: CallId(1), caller: Caller::default(), action });
+    cluster.now = cluster.now.after(RECALL_TIMEOUT);
+    cluster.step(Event::Tick);
+    conflict(cluster.answers.pop().unwrap(), "tasks use network 'vnet1' on a2");
 }
 
 #[test]

@@ -552,8 +552,11 @@ fn older_scheduler_has_no_holds_and_its_launch_retires_the_root() {
 #[test]
 fn records_go_with_their_agent_or_framework() {
     let mut cluster = Cluster::new();
-    for (is_disk_full, standing) in [(false, AgentStanding::Away), (true, AgentStanding::Open)] {
-        let problem = Some(Unreadiness { text: "the disk takes no writes".to_owned(), is_disk_full });
+    for (text, is_disk_full, standing) in [
+        ("the disk is read-only", false, AgentStanding::Away),
+        ("the disk is full", true, AgentStanding::Open),
+    ] {
+        let problem = Some(Unreadiness { text: text.to_owned(), is_disk_full });
         cluster.step(Event::Pong { link: LinkId(1), problem });
         assert_eq!(cluster.db().standing, standing);
     }
