@@ -488,6 +488,9 @@ fn flags_in_the_documents_exist() {
         let variables = variables.filter(|name| !labels.iter().any(|label| name.starts_with(label)));
         // A CI token has no flag, which other users of the host could see.
         let variables = variables.filter(|name| name != "token");
+        // The prefix alone, and the examples of names that a daemon refuses.
+        let variables =
+            variables.filter(|name| !["", "ingres_address", "visitors_address"].contains(&name.as_str()));
         for flag in named.flat_map(|(_, code)| flags_in(code)).chain(variables) {
             // The variable of `--chronos.slack_url` has an underscore for the dot.
             if !cache.any_command_has(&flag) && !cache.has("server", &flag.replacen('_', ".", 1)) {
