@@ -284,7 +284,10 @@ impl StackLogs {
     pub async fn follow<T>(&self, master: &Master, result: impl AsyncFn() -> Option<T>) -> anyhow::Result<T> {
         let (mut options, mut skipped) = (self.options.clone(), None::<BTreeSet<String>>);
         follow(async || {
-            let end = result().await.map_or(End::Later, End::Now);
+            let end = match result().await {
+                Some(value) => End::Now(value),
+                None => End::Later,
+            };
             let tasks = master.tasks().await?;
             let mut started = self.started(&tasks);
 

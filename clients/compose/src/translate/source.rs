@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn source_has_the_form_whose_hash_stacks_record() {
         let keys = "command: serve -v, environment: [A=1], mem_limit: 1k, ports: ['80:8080'], \
-                    volumes: ['data:/data', './conf:/conf:ro', '../shared:/shared']";
+                    volumes: ['data:/data', './conf:/conf:ro', '../common:/common']";
         assert_eq!(
             source(keys, "volumes: {data: {}}").to_string(),
             include_str!("../../tests/golden/source.json").trim()
