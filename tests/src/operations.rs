@@ -153,11 +153,11 @@ impl World {
                 operation.reserve.as_mut()?.source = vec![resource.to_wire()];
                 operation
             }
-            3 if is_volume => build::destroy(&resource),
+            3 if is_volume => build::destroy(&only(&resource)),
             _ if is_volume => return None,
             0..4 if is_reserved && &*resource.name == "disk" => {
                 let volume = build::volume(&part, VOLUME_IDS[self.pick(VOLUME_IDS.len())], "data", None);
-                build::create(&if self.percent(25) { build::shared(volume) } else { volume })
+                build::create(&only(&if self.percent(25) { build::shared(volume) } else { volume }))
             }
             _ if is_reserved && (resource.reserved_for() == *role || self.percent(50)) => {
                 build::unreserve(&only(&resource))

@@ -51,11 +51,12 @@ fn operation(text: &str, head: &[&str], scenario: &Scenario) -> Operation {
 fn conversion(kind: Type, words: &[&str]) -> Operation {
     let all = reserved(words.get(1).copied().unwrap_or_default(), words);
     let resource = || all.iter().next().expect("a resource");
+    let first = || Resources::from_iter([resource().clone()]);
     match kind {
         Type::Reserve => build::reserve(&all),
         Type::Unreserve => build::unreserve(&all),
-        Type::Create => build::create(resource()),
-        Type::Destroy => build::destroy(resource()),
+        Type::Create => build::create(&first()),
+        Type::Destroy => build::destroy(&first()),
         Type::GrowVolume => build::grow(resource(), Milli::from_millis(5000)),
         Type::ShrinkVolume => build::shrink(resource(), Milli::from_millis(5000)),
         _ => Operation { r#type: Some(kind.into()), ..Default::default() },

@@ -2,7 +2,7 @@
 
 use model::{Milli, Resource, Resources};
 use sdk::operations;
-use wire::v1::offer::{self, operation};
+use wire::v1::offer;
 use wire::v1::resource::disk_info::source;
 
 /// An operation on the resources of an offer. Its result shows in later offers.
@@ -27,21 +27,13 @@ impl Operation {
     }
 
     pub(crate) fn to_wire(&self) -> offer::Operation {
-        let mut message = offer::Operation::default();
         match self {
-            Operation::Reserve(resources) => return operations::reserve(resources),
-            Operation::Unreserve(resources) => return operations::unreserve(resources),
-            Operation::Grow(volume, addition) => return operations::grow(volume, *addition),
-            Operation::Create(volumes) => {
-                message.set_type(operation::Type::Create);
-                message.create.get_or_insert_default().volumes = volumes.to_wire();
-            }
-            Operation::Destroy(volumes) => {
-                message.set_type(operation::Type::Destroy);
-                message.destroy.get_or_insert_default().volumes = volumes.to_wire();
-            }
+            Operation::Reserve(resources) => operations::reserve(resources),
+            Operation::Unreserve(resources) => operations::unreserve(resources),
+            Operation::Grow(volume, addition) => operations::grow(volume, *addition),
+            Operation::Create(volumes) => operations::create(volumes),
+            Operation::Destroy(volumes) => operations::destroy(volumes),
         }
-        message
     }
 }
 

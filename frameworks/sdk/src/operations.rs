@@ -70,14 +70,14 @@ pub fn unreserve(resources: &Resources) -> Operation {
     Operation { unreserve: Some(Unreserve { resources: resources.to_wire() }), ..of_type(Type::Unreserve) }
 }
 
-/// CREATE of a volume from [`volume`].
-pub fn create(volume: &Resource) -> Operation {
-    Operation { create: Some(Create { volumes: vec![volume.to_wire()] }), ..of_type(Type::Create) }
+/// CREATE of volumes from [`volume`].
+pub fn create(volumes: &Resources) -> Operation {
+    Operation { create: Some(Create { volumes: volumes.to_wire() }), ..of_type(Type::Create) }
 }
 
-/// DESTROY: deletes the files of an offered volume. Its disk stays reserved.
-pub fn destroy(volume: &Resource) -> Operation {
-    Operation { destroy: Some(Destroy { volumes: vec![volume.to_wire()] }), ..of_type(Type::Destroy) }
+/// DESTROY: deletes the files of offered volumes. Their disk stays reserved.
+pub fn destroy(volumes: &Resources) -> Operation {
+    Operation { destroy: Some(Destroy { volumes: volumes.to_wire() }), ..of_type(Type::Destroy) }
 }
 
 /// GROW_VOLUME by megabytes of offered disk with the same reservation. Tasks can use the volume from the next offer on.
