@@ -25,6 +25,5 @@ pub use api::explanation;
 pub use client::Client;
 #[doc(inline)]
 pub use http_client::{client, http, operator, streaming};
-pub use operator::{OperatorClient, OperatorEvents};
 pub use scheduler::Scheduler;
 pub use session::{Notification, SessionOptions};

@@ -408,13 +408,13 @@ async fn operator_stream_receives_all_events_from_the_leader() {
         answer(&mut stream, "401 Unauthorized", b"who are you?").await;
     });
     let client = OperatorClient::new(HttpClient::new());
-    let mut stream = soon(client.subscribe(&to)).await.unwrap();
+    let mut stream = soon(client.subscribe_to_endpoints(&to)).await.unwrap();
     assert_eq!(stream.leader(), &expected);
     for event in events {
         assert_eq!(soon(stream.next()).await.unwrap(), Some(event));
     }
     assert_eq!(soon(stream.next()).await.unwrap(), None);
-    let refused = soon(client.subscribe(&expected)).await.unwrap_err();
+    let refused = soon(client.subscribe_to_endpoints(&expected)).await.unwrap_err();
     assert!(refused.is_about_login() && refused.to_string().contains("who are you?"), "{refused}");
     soon(masters).await.unwrap();
 }

@@ -30,25 +30,14 @@ impl OperatorClient {
     }
 
     /// Subscribes to the leading master's events, over a dedicated connection. Other masters redirect to the leader.
-    ///
-    /// # Errors
-    /// No connection, or the master refused the call.
-    pub async fn subscribe(&self, to: &HostPort) -> Result<OperatorEvents, ClientError> {
-        // With this parameter tepui's masters also send AGENT_REMOVED for agents that are marked unreachable or gone.
-        self.open(to, "lost_agents=true").await
-    }
-
-    /// Like `subscribe`, but each change of a task arrives as a TASK_ADDED with the label
+    /// Each change of a task arrives as a TASK_ADDED with the label
     /// [`ENDPOINT_LABEL`](model::endpoints::ENDPOINT_LABEL). Masters without this extension send their usual events.
     ///
     /// # Errors
     /// No connection, or the master refused the call.
     pub async fn subscribe_to_endpoints(&self, to: &HostPort) -> Result<OperatorEvents, ClientError> {
-        self.open(to, "lost_agents=true&endpoints=true").await
-    }
-
-    async fn open(&self, to: &HostPort, query: &str) -> Result<OperatorEvents, ClientError> {
-        let path = format!("{OPERATOR}?{query}");
+        // With `lost_agents` tepui's masters also send AGENT_REMOVED for agents that are marked unreachable or gone.
+        let path = format!("{OPERATOR}?lost_agents=true&endpoints=true");
         let subscribe = HttpRequest { path, ..request_for(Type::Subscribe) };
         EventStream::open(&self.http, to, subscribe, MEDIA, MAX_RECORD).await.map(OperatorEvents)
     }

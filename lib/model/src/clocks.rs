@@ -21,8 +21,6 @@ pub struct Instant(i64);
 impl Instant {
     /// Long before the start of any process.
     pub const ZERO: Instant = Instant(0);
-    /// The latest possible time; stands for "never".
-    pub const FAR: Instant = Instant(i64::MAX);
 
     /// Creates an instant from microseconds since [`Instant::ZERO`].
     pub const fn from_micros(micros: i64) -> Instant {

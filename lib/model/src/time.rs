@@ -36,8 +36,6 @@ pub struct Timestamp(i64);
 impl Timestamp {
     /// The Unix epoch.
     pub const ZERO: Timestamp = Timestamp(0);
-    /// The latest possible time; stands for "never".
-    pub const FAR: Timestamp = Timestamp(i64::MAX);
 
     /// Creates a time from microseconds since the epoch.
     pub const fn from_micros(micros: i64) -> Self {
@@ -312,8 +310,9 @@ mod tests {
 
     #[test]
     fn time_arithmetic_saturates() {
-        assert_eq!(Timestamp::FAR.to_string(), "9999-12-31T23:59:59Z");
-        assert_eq!(Timestamp::FAR + Duration::from_secs(1), Timestamp::FAR);
+        let latest = Timestamp::from_micros(i64::MAX);
+        assert_eq!(latest.to_string(), "9999-12-31T23:59:59Z");
+        assert_eq!(latest + Duration::from_secs(1), latest);
         assert_eq!(Timestamp::ZERO.since(Timestamp::from_micros(5)), Duration::ZERO);
         assert_eq!(Timestamp::from_secs_f64(f64::NAN), Timestamp::ZERO);
         assert_eq!(Timestamp::from_secs_f64(1.5).as_secs_f64(), 1.5);

@@ -99,16 +99,8 @@ impl Key {
             .then(|| Key { signing: hmac::Key::new(hmac::HMAC_SHA256, bytes), others: Arc::default() })
     }
 
-    /// Verifies a token at a time given in seconds since the epoch, and returns its principal. Mesos: a token may have
-    /// claims and no principal.
-    ///
-    /// # Errors
-    /// The token is invalid.
-    pub fn verify(&self, token: &str, now: f64) -> Result<Option<String>, BadToken> {
-        Ok(self.principal(token, now)?.value)
-    }
-
-    /// Verifies a token as [`Key::verify`] does, and returns its principal with its groups and limits.
+    /// Verifies a token at a time given in seconds since the epoch, and returns its principal with its groups and limits.
+    /// Mesos: a token may have claims and no principal.
     ///
     /// # Errors
     /// The token is invalid.
@@ -139,7 +131,7 @@ impl Key {
         self.sign(&claims)
     }
 
-    /// Verifies a token as [`Key::verify`] does, and returns its claims.
+    /// Verifies a token as [`Key::principal`] does, and returns its claims.
     ///
     /// # Errors
     /// The token is invalid.
@@ -149,7 +141,7 @@ impl Key {
         Ok(claims)
     }
 
-    /// Verifies the signature of a token, and returns its claims. Unlike [`Key::verify`] it accepts tokens that never
+    /// Verifies the signature of a token, and returns its claims. Unlike [`Key::principal`] it accepts tokens that never
     /// expire, so the claims themselves must limit what the token is good for.
     ///
     /// # Errors
@@ -249,7 +241,11 @@ mod tests {
     }
 
     fn verified(token: &str) -> Result<Option<String>, &'static str> {
-        Key::new(KEY).unwrap().verify(token, 1000.0).map_err(|BadToken(why)| why)
+        Key::new(KEY)
+            .unwrap()
+            .principal(token, 1000.0)
+            .map(|principal| principal.value)
+            .map_err(|BadToken(why)| why)
     }
 
     #[test]
@@ -279,8 +275,9 @@ mod tests {
         let token = "eyJ0eXAiOiJKV1QiLA0KICJhbGciOiJIUzI1NiJ9.eyJpc3MiOiJqb2UiLA0KICJleHAiOjEzMDA4MTkzODAsDQogImh0dHA6\
                      Ly9leGFtcGxlLmNvbS9pc19yb290Ijp0cnVlfQ.dBjftJeZ4CVP-mB92K27uhbUJU1p1r_wW1gFWFOEjXk";
         let key = Key::new(&key.unwrap()).unwrap();
-        assert_eq!(key.verify(token, 1_300_819_379.0), Ok(None));
-        assert_eq!(key.verify(token, 1_300_819_380.0), Err(BadToken("it has expired")));
+        let name_at = |now| key.principal(token, now).map(|principal| principal.value);
+        assert_eq!(name_at(1_300_819_379.0), Ok(None));
+        assert_eq!(name_at(1_300_819_380.0), Err(BadToken("it has expired")));
     }
 
     #[test]

@@ -84,7 +84,7 @@ mod tests {
         let may = |subject: &Subject| policy.may(subject, Action::ChangeGrants, &Object::cluster());
         assert!(may(&Subject::named(SERVER_PRINCIPAL)) && !may(&Subject::named("admin")));
         assert!(!may(&Subject { claimed: Some(SERVER_PRINCIPAL.to_owned()), ..Subject::default() }));
-        assert!(key(1).verify(&key(1).issue(SERVER_PRINCIPAL, &TokenScope::default(), 10), 0.0).is_err());
+        assert!(key(1).principal(&key(1).issue(SERVER_PRINCIPAL, &TokenScope::default(), 10), 0.0).is_err());
         assert!(crate::credentials::Credential::new(SERVER_PRINCIPAL, "secret").is_err());
     }
 }

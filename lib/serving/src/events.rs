@@ -40,14 +40,8 @@ impl EventHub {
         EventHub { events: broadcast::Sender::new(MAX_QUEUED), heartbeat }
     }
 
-    /// Sends an event to all clients. `name` must not have a line end; each line of `data` becomes a line of the
-    /// record.
-    pub fn send(&self, name: &str, data: &str) {
-        self.send_as(name, name, data);
-    }
-
     /// Sends an event to the clients that have subscribed to its `key`. The clients see `name`, so several encodings of
-    /// one event can have the same name.
+    /// one event can have the same name. `name` must not have a line end; each line of `data` becomes a line of the record.
     pub fn send_as(&self, key: &str, name: &str, data: &str) {
         let mut record = format!("event: {name}\r\n");
         for line in data.lines() {
@@ -66,11 +60,6 @@ impl EventHub {
     /// Number of subscribed clients.
     pub fn clients(&self) -> usize {
         self.events.receiver_count()
-    }
-
-    /// The response to a client that subscribes to all events.
-    pub fn subscribe(&self, connection: &ConnectionHandle) -> Response<axum::body::Body> {
-        self.subscribe_to(connection, |_| true)
     }
 
     /// The response to a client that subscribes to the events with the names or keys `wanted`.

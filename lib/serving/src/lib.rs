@@ -25,7 +25,7 @@
 //! }
 //!
 //! async fn create(State(events): State<EventHub>, Json(app): Json<Value>) -> Json<Value> {
-//!     events.send("api_post_event", &app.to_string());
+//!     events.send_as("apps", "api_post_event", &app.to_string());
 //!     Json(app)
 //! }
 //!
@@ -39,7 +39,7 @@
 //!     .route("/v2/apps/{id}", get(app))
 //!     .route(
 //!         "/v2/events",
-//!         get(|State(events): State<EventHub>, client: ConnectionHandle| async move { events.subscribe(&client) }),
+//!         get(|State(events): State<EventHub>, client: ConnectionHandle| async move { events.subscribe_to(&client, |_| true) }),
 //!     )
 //!     .merge(static_files(&[("/", b"<!doctype html><title>Apps</title>")]))
 //!     .with_state(EventHub::new(Duration::from_secs(10)));

@@ -40,7 +40,7 @@ async fn create(State(apps): State<Apps>, Json(app): Json<Value>) -> Result<Json
         let details = json!({ "message": "Object is not valid", "details": [{ "path": "/id" }] });
         return Err(ErrorResponse::json(StatusCode::UNPROCESSABLE_ENTITY, &details));
     }
-    apps.events.send("api_post_event", &app.to_string());
+    apps.events.send_as("api_post_event", "api_post_event", &app.to_string());
     Ok(Json(app))
 }
 
@@ -184,7 +184,7 @@ async fn events_come_with_heartbeats_until_the_server_ends() {
     let response = open(server.address(), request(Method::GET, "/v2/events", &[], "")).await;
     assert_eq!(response.headers()["content-type"], "text/event-stream");
     assert_eq!(apps.events.clients(), 1);
-    apps.events.send("boring", "x");
+    apps.events.send_as("boring", "boring", "x");
     apps.events.send_as("boring", "api_post_event", "boring, too");
     let app = r#"{"id":"web"}"#;
     ask(server.address(), request(Method::POST, "/v2/apps", &[], app)).await;

@@ -52,13 +52,6 @@ impl Flag {
     ) -> Flag {
         Flag { name, form, default, help, aliases: &[] }
     }
-
-    /// The same flag with older names.
-    #[must_use]
-    pub const fn aliases(mut self, aliases: &'static [&'static str]) -> Flag {
-        self.aliases = aliases;
-        self
-    }
 }
 
 /// Error: a flag has an invalid value.

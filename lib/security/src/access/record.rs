@@ -162,10 +162,11 @@ impl AccessRecord {
     ) -> Result<AccessRecord, String> {
         let mut draft = self.clone();
         draft.apply(change)?;
-        self.commit(draft, author, logins)
+        // At time 0 no token has expired.
+        self.commit_at(draft, author, logins, 0)
     }
 
-    /// Makes one change to a draft, which [`AccessRecord::commit`] then completes.
+    /// Makes one change to a draft, which [`AccessRecord::commit_at`] then completes.
     pub fn apply(&mut self, change: &AccessChange) -> Result<(), String> {
         match change {
             AccessChange::Grant(grant) => {
@@ -213,19 +214,8 @@ impl AccessRecord {
         Ok(())
     }
 
-    /// Checks a changed copy of this record, and returns it as the next version; see [`AccessRecord::change`].
-    pub fn commit(
-        &self,
-        draft: AccessRecord,
-        author: &Subject,
-        logins: &[String],
-    ) -> Result<AccessRecord, String> {
-        // At time 0 no token has expired.
-        self.commit_at(draft, author, logins, 0)
-    }
-
-    /// Like [`AccessRecord::commit`], but the grants of CI tokens that have expired by `now`, in seconds since 1970, make
-    /// room for the change.
+    /// Checks a changed copy of this record, and returns it as the next version; see [`AccessRecord::change`]. The grants
+    /// of CI tokens that have expired by `now`, in seconds since 1970, make room for the change.
     pub fn commit_at(
         &self,
         mut draft: AccessRecord,

@@ -16,10 +16,6 @@ use super::{AccessRecord, Grant, Path, Role, Who};
 pub struct TeamId(String);
 
 impl TeamId {
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
-
     /// Whether the team was created by a version without ids.
     pub fn is_adopted(&self) -> bool {
         // An id is `NAME.SERIAL`, and adopted teams have the serial 0.

@@ -55,7 +55,7 @@ fn assert_login(all: Vec<Credential>, credential: &Credential) {
 /// No token is valid without a signature by the key.
 fn raw_token(text: &str) {
     let key = Key::new(KEY).expect("it is long enough");
-    assert!(key.verify(text, NOW).is_err(), "{text}");
+    assert!(key.principal(text, NOW).is_err(), "{text}");
 }
 
 /// Signs a header and claims, which are separated by a line break. Such a token is only accepted if it is complete and
@@ -66,10 +66,10 @@ fn signed_token(text: &str) {
     let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, KEY), signed.as_bytes());
     let token = format!("{signed}.{}", URL_SAFE_NO_PAD.encode(tag));
     let key = Key::new(KEY).expect("it is long enough");
-    if let Ok(principal) = key.verify(&token, NOW) {
+    if let Ok(principal) = key.principal(&token, NOW) {
         assert!(head.contains("HS256") && claims.contains("exp"), "{head} {claims}");
-        assert!(principal.is_none_or(|principal| !principal.is_empty()));
-        assert!(key.verify(&token, f64::MAX).is_err(), "every token ends: {claims}");
+        assert!(principal.value.is_none_or(|name| !name.is_empty()));
+        assert!(key.principal(&token, f64::MAX).is_err(), "every token ends: {claims}");
     }
 }
 

@@ -139,7 +139,7 @@ impl World {
     /// Stores a draft as the master does. Each version passes through JSON, as on its way to the other servers.
     fn commit(&mut self, author: &Subject, mut draft: AccessRecord) -> Option<()> {
         draft.update_team_records(Timestamp::from_micros(self.now.cast_signed() * 1_000_000));
-        let next = self.policy.grants.commit(draft, author, &[]).ok()?;
+        let next = self.policy.grants.commit_at(draft, author, &[], 0).ok()?;
         self.policy.grants = AccessRecord::from_json(&next.to_json()).unwrap().into();
         Some(())
     }
