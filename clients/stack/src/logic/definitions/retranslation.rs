@@ -120,6 +120,10 @@ impl Update {
         options: &Options,
         findings: &mut Findings,
     ) -> Option<Fate> {
+        if self.is_rollback {
+            restarts::restart_if_unchanged(plan, self.index, deployed);
+        }
+
         let action = &plan.actions[self.index];
         let Action::Update(changes) = action else {
             return if options.selection.no_recreate { None } else { Some(Fate::Kept) };

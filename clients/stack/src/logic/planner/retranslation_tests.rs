@@ -203,8 +203,10 @@ fn undoing_an_edit_is_an_edit() {
 }
 
 #[test]
-fn rollback_keeps_the_files_only_if_it_undoes_a_translation() {
-    for (yaml, expected) in [(WEB, true), (EDITED, false)] {
+fn rollback_keeps_the_files_only_if_it_undoes_a_translation_or_what_a_restart_brings() {
+    for (yaml, field, expected) in
+        [(WEB, "cpus", true), (EDITED, "cpus", false), (EDITED, "dependencies", true)]
+    {
         let mut cluster = with_hash();
         let mut released = deploy(&mut cluster, yaml);
         let (mut rollback, mut findings) = plan(&mut cluster, yaml, &Options::default());
@@ -212,7 +214,7 @@ fn rollback_keeps_the_files_only_if_it_undoes_a_translation() {
             released.set_label(model::replicas::RESTARTS_LABEL, count);
         }
         rollback.stack.objects[0].definition = released;
-        rollback.actions[0] = super::plan::Action::Update(vec![view(&json!({"field": "cpus"}))]);
+        rollback.actions[0] = super::plan::Action::Update(vec![view(&json!({"field": field}))]);
         rollback.settings = settings(&mut cluster).clone();
 
         let answers = [("/shop/web".to_owned(), true)].into();
@@ -222,6 +224,7 @@ fn rollback_keeps_the_files_only_if_it_undoes_a_translation() {
         };
         cluster.decide(None, decide).unwrap();
         assert_eq!(is_kept(&mut cluster, &rollback), expected, "{yaml}");
+        assert_eq!(rollback.describe().contains("new version of tepui"), yaml == WEB, "{yaml}");
     }
 }
 
