@@ -27,7 +27,7 @@ pub fn change(object: &Object, count: u32, snapshot: &Snapshot) -> Option<FieldC
         ""
     };
     let loss = if keeps_root(&deployed.definition) {
-        "; its files outside volumes are lost, unless `tepui compose cp` saves them first"
+        "; its files outside volumes may be lost, unless `tepui compose cp` saves them first"
     } else {
         ""
     };

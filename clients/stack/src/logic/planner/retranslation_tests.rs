@@ -144,7 +144,7 @@ fn plan_promises_no_files_to_instances_that_are_newer_than_a_restored_backup() {
         Ok(replies)
     };
     let text = plan(&mut cluster, EDITED, &Options::default()).0.describe();
-    assert!(text.contains("files outside volumes are lost") && !text.contains("with its files"), "{text}");
+    assert!(text.contains("files outside volumes may be lost") && !text.contains("with its files"), "{text}");
 }
 
 #[test]
