@@ -10,6 +10,7 @@ use wire::v1;
 use wire::v1::volume::source::{DockerVolume, Type};
 use wire::v1::volume::{Mode, Source};
 
+use crate::docker::{RunOptions, Tmpfs};
 use crate::file_names;
 
 /// The only volume driver.
@@ -23,6 +24,8 @@ const COPY_OPTION: &str = "copy";
 const FILE_OPTION: &str = "file";
 /// The driver option with [`NamedVolume::subpath`].
 pub const SUBPATH_OPTION: &str = "subpath";
+/// The driver option that makes a volume a [tmpfs](NamedVolume::tmpfs).
+pub const TMPFS_OPTION: &str = "tmpfs";
 /// Maximum length of a subpath, in bytes.
 const MAX_SUBPATH_LENGTH: usize = 1024;
 /// Maximum length of a file's name on Linux, in bytes.
@@ -57,6 +60,11 @@ pub enum VolumeError {
          media/films"
     )]
     Subpath(String),
+    /// The option `tmpfs` is invalid.
+    #[error(
+        "'{0}' are not valid options of a tmpfs: use size, mode, uid, gid and exec, as in size=64m,mode=700"
+    )]
+    Tmpfs(String),
     /// A workload of a team or group names a volume outside of all of them.
     #[error("the volume {0} is only for workloads outside of teams and groups")]
     AtRoot(String),
@@ -86,6 +94,12 @@ pub fn parse_subpath(text: &str) -> Result<Option<String>, VolumeError> {
         return Err(VolumeError::Subpath(escaped(text)));
     }
     Ok((!names.is_empty()).then(|| names.join("/")))
+}
+
+/// Parses the comma-separated options of a tmpfs. The result's path has no meaning.
+fn parse_tmpfs(options: &str) -> Result<Tmpfs, VolumeError> {
+    let parsed = RunOptions::read([("tmpfs", format!("/:{options}").as_str())]);
+    parsed.ok().and_then(|mut run| run.tmpfs.pop()).ok_or_else(|| VolumeError::Tmpfs(escaped(options)))
 }
 
 /// The source of a volume if it is a named one. Docker: an absolute path in place of a name is a bind mount.
@@ -180,6 +194,8 @@ pub struct NamedVolume {
     pub is_file: bool,
     /// The directory or file in it that is mounted in place of the whole volume, as [`parse_subpath`] returns it.
     pub subpath: Option<String>,
+    /// The valid options of its [tmpfs](NamedVolume::tmpfs).
+    tmpfs: Option<String>,
 }
 
 impl NamedVolume {
@@ -190,7 +206,13 @@ impl NamedVolume {
             return Err(VolumeError::Name(escaped(name)));
         }
         name.parse::<VolumePath>()?;
-        Ok(NamedVolume { name: name.to_owned(), creates: true, copies: true, is_file: false, subpath: None })
+        let name = name.to_owned();
+        Ok(NamedVolume { name, creates: true, copies: true, is_file: false, subpath: None, tmpfs: None })
+    }
+
+    /// The tmpfs that its containers share in place of its data, until the last of them ends.
+    pub fn tmpfs(&self) -> Option<Tmpfs> {
+        parse_tmpfs(self.tmpfs.as_ref()?).ok()
     }
 
     /// Whether the agent doesn't report the volume until a container has changed its file. Until then the volume pins no
@@ -226,6 +248,7 @@ impl NamedVolume {
             (COPY_OPTION, Ok(value)) => self.copies = value,
             (FILE_OPTION, Ok(value)) => self.is_file = value,
             (SUBPATH_OPTION, _) => self.subpath = parse_subpath(value)?,
+            (TMPFS_OPTION, _) => self.tmpfs = Some(parse_tmpfs(value).map(|_| value.to_owned())?),
             // The error quotes only the key, since the value may hold credentials of a file server.
             _ => return Err(VolumeError::Option(escaped(key))),
         }
@@ -250,8 +273,10 @@ impl NamedVolume {
         let mut parameter: Vec<_> = non_default
             .map(|(key, value, _)| v1::Parameter { key: key.to_owned(), value: value.to_string() })
             .collect();
-        if let Some(subpath) = &self.subpath {
-            parameter.push(v1::Parameter { key: SUBPATH_OPTION.to_owned(), value: subpath.clone() });
+        for (key, value) in [(SUBPATH_OPTION, &self.subpath), (TMPFS_OPTION, &self.tmpfs)] {
+            if let Some(value) = value {
+                parameter.push(v1::Parameter { key: key.to_owned(), value: value.clone() });
+            }
         }
 
         let docker = DockerVolume {
@@ -331,6 +356,18 @@ mod tests {
         for text in ["/etc", "..", "a/../b", "a\0", "a\r\n", &long_name, &long_path] {
             assert!(matches!(volume.set_option("subpath", text), Err(VolumeError::Subpath(_))), "{text}");
         }
+    }
+
+    #[test]
+    fn the_options_of_a_tmpfs_reach_the_agent() {
+        let mut volume = NamedVolume::new("run").unwrap();
+        assert!(matches!(volume.set_option("tmpfs", "size=large"), Err(VolumeError::Tmpfs(_))));
+        assert_eq!(volume.tmpfs(), None);
+
+        volume.set_option("tmpfs", "size=1m,uid=7").unwrap();
+        let message = volume.to_wire("/run", Mode::Rw);
+        let tmpfs = NamedVolume::from_wire(named_source(&message).unwrap()).unwrap().tmpfs().unwrap();
+        assert_eq!((tmpfs.max_bytes, tmpfs.uid), (Some(1 << 20), 7));
     }
 
     #[test]

@@ -92,6 +92,51 @@ pub struct Listing {
     pub removal: Option<String>,
 }
 
+/// An image that the master has just had an agent pull, by the name and the path in that request.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PulledImage {
+    /// See [`crate::image_pull::PullRequest::image`].
+    pub name: String,
+    /// See [`crate::image_pull::PullRequest::path`].
+    pub path: String,
+}
+
+/// A directory of an image. The body of an agent's `POST /api/volumes?action=fill` is a list of them, which are offered to
+/// the volume in turn. The response tells whether it still takes an image's files.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ImageDirectory {
+    /// The image.
+    pub image: PulledImage,
+    /// The volume's mount point in it.
+    pub target: String,
+}
+
+/// The body of an agent's `POST /api/volumes?action=copy`: what a launch would copy into the volume.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Delivery {
+    /// The rest of the directory.
+    pub directory: CopiedDirectory,
+    /// The files of a small directory, by their relative paths.
+    pub files: BTreeMap<String, DeliveredFile>,
+    /// By relative paths.
+    pub owners: Owners,
+    /// The files of a large directory.
+    pub image: Option<PulledImage>,
+}
+
+/// A file of a [`Delivery`].
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DeliveredFile {
+    /// Its content in base64.
+    pub content: String,
+    /// Its permission bits.
+    pub mode: u32,
+}
+
 impl CopiedFiles {
     /// Sorts the copied files that a project no longer has into kept and removed ones. All are kept as data if a container
     /// has written to the directory, or if the project has only placeholders such as `.gitkeep`, as in a fresh clone.

@@ -172,6 +172,8 @@ crate::responses! {
         unrecognized_instances: u32,
         /// Only for a stack's apps with kept roots: whether the change keeps those if it is made a restart.
         restart_keeps_roots: Option<bool>,
+        /// Only for a stack's apps: whether all instances run, and `keepInstances=true` would accept the change.
+        can_keep_instances: bool,
     }
 
     /// The dry run of many apps and pods, in the order of the request.
