@@ -45,6 +45,9 @@ impl State {
         if let Some(draft) = self.task(key).and_then(|task| of_check(task, results.finding)) {
             self.report_status(key, draft);
         }
+        if let Some(draft) = self.task(key).and_then(|task| super::hooks::of_post_start(task, &results)) {
+            self.report_status(key, draft);
+        }
         if results.kills() {
             self.report_killing(key);
         }

@@ -52,8 +52,9 @@ impl State {
     /// Kills a task. Mesos: the grace period of the call, else the task's; a repeated kill overrides the running one.
     pub(super) fn kill(&mut self, key: &TaskKey, grace: Option<Duration>, by: String) {
         let Some(task) = self.task_mut(key).filter(|t| t.stage != Stage::Ended) else { return };
-        // A repeated kill replaces the grace period, but keeps the first requester.
-        task.kill.get_or_insert(Kill { grace, by }).grace = grace;
+        // A repeated kill keeps the first requester, and the grace period unless it has one itself.
+        let kill = task.kill.get_or_insert(Kill { grace, by });
+        kill.grace = grace.or(kill.grace);
         match task.stage {
             // The task is terminated once its checkpoint is written.
             Stage::Saving | Stage::Ended => {}

@@ -17,6 +17,7 @@ mod executors;
 mod garbage;
 mod held_tasks;
 mod history;
+mod hooks;
 pub(crate) mod host_share;
 mod identity;
 mod kept_roots;

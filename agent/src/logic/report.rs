@@ -81,6 +81,7 @@ impl State {
         let now = self.now.wall;
         let task_container = self.task(key).and_then(|task| task.container.as_ref());
         let container_status = task_container.and_then(|container| self.status_of_container(container));
+        let results = task_container.and_then(|container| self.containers.get(container)?.checked.clone());
 
         let Some(task) = self.task_mut(key) else { return };
         if draft.state.is_terminal() {
@@ -90,6 +91,11 @@ impl State {
 
         let run = task.run.clone();
         let mut status = to_status(now, key, &run.agent, uuid, draft);
+        if task.container.is_some()
+            && let Some(label) = super::hooks::status_label(&task.info, task.state, &results.unwrap_or_default())
+        {
+            status.labels.get_or_insert_default().labels.push(label);
+        }
         // Schedulers order a task's updates by their dates, so these stay in order if the clock is set back.
         let previous = task.statuses.last().and_then(|previous| previous.timestamp);
         if task.container.is_some() && previous > status.timestamp {

@@ -122,7 +122,7 @@ impl Stage {
 /// A kill that was requested.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Kill {
-    /// Grace period of the latest request, if it sets one.
+    /// Grace period of the latest request that sets one.
     pub grace: Option<Duration>,
     /// The scheduler or operator that requested it first.
     pub by: String,

@@ -2,6 +2,7 @@
 //!
 //! This keeps passwords off screens and out of build logs. What the APIs hide from viewers is in [`model::masking`].
 
+use model::docker::Hook;
 use model::masking::{MIN_PASSWORD_LENGTH, has_url_credentials};
 use model::overview::FieldChange;
 use serde::{Deserialize, Serialize};
@@ -31,6 +32,21 @@ pub fn has_password_argument(command: &Value) -> bool {
     words.iter().any(|word| word == MASK)
 }
 
+/// The command of a hook, if the text is the value of its parameter.
+fn hook_command(text: &str) -> Option<Value> {
+    Hook::parse(text).map(|hook| hook.command.into())
+}
+
+/// Whether any hook in the value, at any depth, has what looks like a password among its arguments.
+fn has_hook_password(value: &Value) -> bool {
+    match value {
+        Value::String(text) => hook_command(text).is_some_and(|command| has_password_argument(&command)),
+        Value::Array(items) => items.iter().any(has_hook_password),
+        Value::Object(fields) => fields.values().any(has_hook_password),
+        _ => false,
+    }
+}
+
 /// Whether a text has an entry of `htpasswd`, as the ingress labels for basic authentication do.
 fn has_htpasswd_entry(text: &str) -> bool {
     let prefixes = ["$apr1$", "$1$", "$2a$", "$2b$", "$2x$", "$2y$", "$5$", "$6$", "{SHA}"];
@@ -51,6 +67,7 @@ pub fn is_secret_change(change: &FieldChange) -> bool {
         || has_password_option(&change.old)
         || has_password_option(&change.new)
         || (change.field == "args" && [&change.old, &change.new].into_iter().any(has_password_argument))
+        || [&change.old, &change.new].into_iter().any(has_hook_password)
         || has_password_hashes(change)
 }
 
@@ -124,7 +141,11 @@ impl Passwords {
     /// Whether any string in the value, at any depth, contains one of the passwords.
     fn is_in(&self, value: &Value) -> bool {
         match value {
-            Value::String(text) => self.0.iter().any(|password| text.contains(password)),
+            Value::String(text) => {
+                // A hook is JSON, in which a password may be escaped.
+                self.0.iter().any(|password| text.contains(password))
+                    || hook_command(text).is_some_and(|command| self.is_in(&command))
+            }
             Value::Array(items) => items.iter().any(|item| self.is_in(item)),
             Value::Object(fields) => fields.values().any(|field| self.is_in(field)),
             _ => false,
@@ -155,6 +176,7 @@ impl Passwords {
             || has_password_option(&value)
             || has_credentials(&value)
             || has_htpasswd_entry(text)
+            || has_hook_password(&value)
         {
             MASK.clone_into(text);
         }
@@ -208,6 +230,24 @@ mod tests {
         ] {
             Passwords::of(&definition).mask_definition(&mut definition);
             assert_eq!(definition, expected);
+        }
+    }
+
+    #[test]
+    fn hooks_lose_their_passwords() {
+        let passwords = Passwords::of(&json!({"env": {"TEPUI_PRE_STOP_0_PASSWORD": "a\"b\\c"}}));
+        for (command, is_masked) in [
+            (json!(["login", "a\"b\\c"]), true),
+            (json!(["mysqladmin", "-phunter2", "shutdown"]), true),
+            (json!(["nginx", "-s", "quit"]), false),
+        ] {
+            let mut parameters = json!([{"key": "pre-stop", "value": json!({"command": command}).to_string()}]);
+            let field = "container.docker.parameters".to_owned();
+            let mut change = FieldChange { field, old: Value::Null, new: parameters.clone() };
+
+            passwords.mask_change(&mut change);
+            passwords.mask_definition(&mut parameters);
+            assert_eq!([change.new == MASK, parameters[0]["value"] == MASK], [is_masked; 2], "{command}");
         }
     }
 

@@ -75,7 +75,7 @@ impl<'a> PrivateTexts<'a> {
         match crate::docker::option_name(key).as_str() {
             "env" => self.assignments.push(value),
             "entrypoint" | "log-opt" => self.commands.push(value),
-            "health-cmd" => self.checks.push(value),
+            "health-cmd" | "post-start" | "pre-stop" => self.checks.push(value),
             _ => {}
         }
     }

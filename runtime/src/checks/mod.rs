@@ -83,7 +83,7 @@ pub enum Health {
     },
 }
 
-/// Latest results of a container's checks.
+/// Latest results of a container's checks and hooks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckResults {
     /// Result of the health check, once it has one.
@@ -92,6 +92,12 @@ pub struct CheckResults {
     /// Result of the other check. Absent before the first attempt, and when the last one had no result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub finding: Option<Finding>,
+    /// Result of the `post_start` hooks, once they have ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub post_start: Option<Result<(), String>>,
+    /// Why a `pre_stop` hook has failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pre_stop_failure: Option<String>,
 }
 
 impl CheckResults {

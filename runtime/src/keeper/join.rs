@@ -12,6 +12,7 @@
 //! // after JoinEvent::Ended or JoinEvent::Failed, or to kill it earlier; repeat until it returns true:
 //! joined.clean_up();
 //! ```
+use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -19,7 +20,9 @@ use std::time::Duration;
 
 use backoff::Backoff;
 use plain_text::error_chain;
+use rustix::io::ioctl_fionbio;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
+use rustix::pipe::{PipeFlags, pipe_with};
 
 use super::exit_status::{exec_failed, exit_of, init_failed};
 use crate::cgroups::{Cgroups, NestedCgroup};
@@ -103,6 +106,19 @@ pub(crate) fn command_in(
             Err(Failure::host(Stage::Prepare, context, &error))
         }
     }
+}
+
+/// A pipe whose reading end is non-blocking.
+pub(crate) fn output_pipe() -> io::Result<(OwnedFd, OwnedFd)> {
+    let (reader, writer) = pipe_with(PipeFlags::CLOEXEC)?;
+    ioctl_fionbio(&reader, true)?;
+    Ok((reader, writer))
+}
+
+/// Standard streams: no input, and one descriptor for all output.
+pub(crate) fn output_to(output: OwnedFd) -> io::Result<Stdio> {
+    let errors = output.try_clone()?;
+    Ok(Stdio::Files([OwnedFd::from(File::open("/dev/null")?), output, errors].map(Some)))
 }
 
 impl JoinedCommand {

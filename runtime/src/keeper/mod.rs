@@ -5,7 +5,7 @@
 //! 1. is forked from its caller's [`crate::zygote`] with its descriptors ([`launch_request`]);
 //! 2. opens its socket ([`clients`]), makes the cgroups, opens containers whose network or IPC it uses ([`parents`]),
 //!    and forks the builder ([`first_process`]), which has libcontainer create the container ([`crate::setup`]);
-//! 3. handles events and requests ([`event_loop`]), runs callers' commands ([`sessions`]) and checks ([`checks`]);
+//! 3. handles events and requests ([`event_loop`]), runs callers' commands ([`sessions`]), [`checks`] and [`hooks`];
 //! 4. writes the exit record, cleans up, reports the end and exits ([`finish`]).
 //!
 //! The keeper is the per-container shim, like conmon. The task writes its output directly into its sandbox, or into the
@@ -40,6 +40,7 @@ mod event_loop;
 mod exit_status;
 pub(crate) mod finish;
 mod first_process;
+mod hooks;
 mod input;
 mod join;
 mod log;

@@ -124,6 +124,18 @@ impl OutputFiles {
         }
     }
 
+    /// Writes the available output of another pipe to the standard error. Returns whether that pipe is still open.
+    pub(crate) fn pump_errors(&mut self, pipe: &OwnedFd) -> bool {
+        read_chunks(pipe, CHUNKS_PER_TURN, |bytes| self.write_errors(bytes))
+    }
+
+    /// Writes to the standard error, or to the only file of a terminal.
+    pub(crate) fn write_errors(&mut self, bytes: &[u8]) {
+        if let Some(output) = self.files.last_mut() {
+            output.write_timed(bytes, &mut self.times);
+        }
+    }
+
     /// Makes the terminal the source of the only output file.
     pub(crate) fn take_terminal(&mut self, terminal: OwnedFd) {
         if let Some(output) = self.files.first_mut() {
@@ -135,6 +147,25 @@ impl OutputFiles {
     pub(crate) fn finish(&mut self) {
         self.files.iter_mut().for_each(|output| output.pump(MAX_FINAL_CHUNKS, &mut self.times));
     }
+}
+
+/// Passes up to `chunks` reads of a non-blocking pipe to `write`. Returns whether the pipe is still open.
+fn read_chunks(pipe: &OwnedFd, chunks: usize, mut write: impl FnMut(&[u8])) -> bool {
+    let mut bytes = [0; CHUNK];
+    for _ in 0..chunks {
+        match rustix::io::read(pipe, &mut bytes) {
+            // End of a pipe (0), or of a terminal (EIO).
+            Ok(0) | Err(Errno::IO) => return false,
+            Ok(length) => write(&bytes[..length]),
+            Err(Errno::INTR) => {}
+            Err(Errno::AGAIN) => break,
+            Err(error) => {
+                tracing::warn!(%error, "output of the command can't be read");
+                return false;
+            }
+        }
+    }
+    true
 }
 
 /// One pipe and its output file.
@@ -189,27 +220,17 @@ impl OutputFile {
 
     /// Copies up to `chunks` reads from the pipe to the file, without blocking on the pipe.
     fn pump(&mut self, chunks: usize, times: &mut OutputTimes) {
-        let mut bytes = [0; CHUNK];
-        for _ in 0..chunks {
-            let Some(pipe) = &self.pipe else { return };
-            match rustix::io::read(pipe, &mut bytes) {
-                // End of a pipe (0), or of a terminal (EIO).
-                Ok(0) | Err(Errno::IO) => self.pipe = None,
-                Ok(length) => {
-                    times.record(self);
-                    if let Err(error) = self.write(&bytes[..length])
-                        && !std::mem::replace(&mut self.has_logged_error, true)
-                    {
-                        tracing::warn!(%error, "output of the command is lost: can't write {}", self.name);
-                    }
-                }
-                Err(Errno::INTR) => {}
-                Err(Errno::AGAIN) => return,
-                Err(error) => {
-                    tracing::warn!(%error, "output of the command can't be read");
-                    self.pipe = None;
-                }
-            }
+        let Some(pipe) = self.pipe.take() else { return };
+        let is_open = read_chunks(&pipe, chunks, |bytes| self.write_timed(bytes, times));
+        self.pipe = is_open.then_some(pipe);
+    }
+
+    fn write_timed(&mut self, bytes: &[u8], times: &mut OutputTimes) {
+        times.record(self);
+        if let Err(error) = self.write(bytes)
+            && !std::mem::replace(&mut self.has_logged_error, true)
+        {
+            tracing::warn!(%error, "output of the command is lost: can't write {}", self.name);
         }
     }
 

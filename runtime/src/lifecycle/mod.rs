@@ -7,6 +7,8 @@
 //!    |               |           Gone            |                     |
 //!    +---------------+---------------------------+---------------------+--> Ended
 //! ```
+//!
+//! A container with `pre_stop` hooks passes through `PreStop` on its way from `Running` to `Ending`.
 use std::time::Duration;
 
 use crate::outcome::KillReason;
@@ -16,6 +18,9 @@ pub(crate) type Uptime = Duration;
 
 /// Pause before SIGKILL is repeated (a process may have been forked during a kill, or hang in the kernel).
 const KILL_INTERVAL: Duration = Duration::from_secs(1);
+/// The time that `pre_stop` hooks get, unless the grace period is longer. Docker Compose waits forever, but here a hook
+/// that hangs would block updates and drains that nobody watches.
+const MIN_PRE_STOP_TIME: Duration = Duration::from_secs(60);
 
 /// State of a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +30,8 @@ pub(crate) enum State {
     Starting { sigkill_at: Option<Uptime> },
     /// The command runs.
     Running { until: Option<Uptime> },
+    /// The `pre_stop` hooks run, at most `until` then. As in Docker Compose, the grace period begins after them.
+    PreStop { why: KillReason, grace: Duration, until: Uptime },
     /// SIGTERM was sent; SIGKILL comes at `sigkill_at`.
     Ending { why: KillReason, sigkill_at: Uptime },
     /// SIGKILL was sent, and is repeated.
@@ -41,6 +48,8 @@ pub(crate) enum Event {
     Kill {
         grace: Duration,
     },
+    /// The `pre_stop` hooks have succeeded, or one has failed.
+    PreStopEnded,
     Tick,
     /// PID 1 of the container exited.
     Gone,
@@ -48,6 +57,8 @@ pub(crate) enum Event {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
+    /// Kill the `pre_stop` hook that runs, and skip the rest.
+    AbortPreStop,
     /// Send SIGTERM to all processes.
     Terminate,
     /// Send SIGKILL to all processes.
@@ -66,11 +77,12 @@ pub(crate) struct Lifecycle {
     max_completion: Option<Duration>,
     /// Grace period when the keeper itself stops the container.
     grace: Duration,
+    has_pre_stop: bool,
 }
 
 impl Lifecycle {
-    pub(crate) fn new(max_completion: Option<Duration>, grace: Duration) -> Self {
-        Self { state: State::Starting { sigkill_at: None }, max_completion, grace }
+    pub(crate) fn new(max_completion: Option<Duration>, grace: Duration, has_pre_stop: bool) -> Self {
+        Self { state: State::Starting { sigkill_at: None }, max_completion, grace, has_pre_stop }
     }
 
     pub(crate) fn state(&self) -> State {
@@ -83,6 +95,7 @@ impl Lifecycle {
             State::Ended { .. } => None,
             State::Starting { sigkill_at } => sigkill_at,
             State::Running { until } => until,
+            State::PreStop { until, .. } => Some(until),
             State::Ending { sigkill_at, .. } => Some(sigkill_at),
             State::Killing { again, .. } => Some(again),
         }
@@ -106,9 +119,18 @@ impl Lifecycle {
             (State::Starting { sigkill_at: Some(sigkill_at) }, Event::Tick) if now >= sigkill_at => {
                 end(now, KillReason::Requested, Duration::ZERO, out)
             }
-            (State::Running { .. }, Event::Kill { grace }) => end(now, KillReason::Requested, grace, out),
+            (State::Running { .. }, Event::Kill { grace }) => self.stop(now, KillReason::Requested, grace, out),
             (State::Running { until: Some(until) }, Event::Tick) if now >= until => {
-                end(now, KillReason::CompletionTime, self.grace, out)
+                self.stop(now, KillReason::CompletionTime, self.grace, out)
+            }
+            (State::PreStop { why, .. }, Event::Kill { grace }) if grace.is_zero() => end(now, why, grace, out),
+            (State::PreStop { why, grace: earlier, until }, Event::Kill { grace }) => {
+                State::PreStop { why, grace: grace.min(earlier), until }
+            }
+            (State::PreStop { why, grace, .. }, Event::PreStopEnded) => end(now, why, grace, out),
+            (State::PreStop { why, grace, until }, Event::Tick) if now >= until => {
+                out.push(Effect::AbortPreStop);
+                end(now, why, grace, out)
             }
             (State::Ending { why, .. }, Event::Kill { grace }) if grace.is_zero() => kill(now, why, out),
             // Mesos: a second kill can shorten the grace period, but not extend it.
@@ -121,7 +143,7 @@ impl Lifecycle {
                 finish(sigkill_at.map(|_| KillReason::Requested), false, out)
             }
             (State::Running { .. }, Event::Gone) => finish(None, false, out),
-            (State::Ending { why, .. }, Event::Gone) => finish(Some(why), false, out),
+            (State::PreStop { why, .. } | State::Ending { why, .. }, Event::Gone) => finish(Some(why), false, out),
             (State::Killing { why, .. }, Event::Gone) => finish(Some(why), true, out),
             (state @ (State::Starting { .. } | State::Running { .. }), Event::Tick) => state,
             (state @ (State::Ending { .. } | State::Killing { .. }), Event::Tick) => state,
@@ -129,8 +151,17 @@ impl Lifecycle {
                 state
             }
             (state @ State::Killing { .. }, Event::Kill { .. }) => state,
-            (state @ State::Ended { .. }, _) => state,
+            (state @ State::PreStop { .. }, Event::Tick | Event::Ran) => state,
+            (state @ State::Ended { .. }, _) | (state, Event::PreStopEnded) => state,
         };
+    }
+
+    /// Begins to stop a running container, with its hooks unless there is no grace period.
+    fn stop(&self, now: Uptime, why: KillReason, grace: Duration, out: &mut Vec<Effect>) -> State {
+        if !self.has_pre_stop || grace.is_zero() {
+            return end(now, why, grace, out);
+        }
+        State::PreStop { why, grace, until: now.saturating_add(grace.max(MIN_PRE_STOP_TIME)) }
     }
 }
 

@@ -9,7 +9,36 @@ use super::*;
 const S: fn(u64) -> Duration = Duration::from_secs;
 
 fn machine(state: State) -> Lifecycle {
-    Lifecycle { state, max_completion: Some(S(60)), grace: S(3) }
+    Lifecycle { state, max_completion: Some(S(60)), grace: S(3), has_pre_stop: false }
+}
+
+#[test]
+fn pre_stop_hooks_delay_the_stop_signal_for_a_bounded_time() {
+    let kill = |seconds| Event::Kill { grace: S(seconds) };
+    let run = |events: &[(u64, Event)]| {
+        let mut machine = Lifecycle::new(None, S(3), true);
+        let mut out = Vec::new();
+        machine.step(S(0), Event::Ran, &mut out);
+        events.iter().for_each(|(at, event)| machine.step(S(*at), *event, &mut out));
+        out.retain(|effect| !matches!(effect, Effect::Announce { .. }));
+        (out, machine.wake_at().map(|at| at.as_secs()))
+    };
+
+    assert_eq!(run(&[(0, kill(10)), (59, Event::Tick)]), (vec![], Some(60)));
+    assert_eq!(run(&[(0, kill(300))]), (vec![], Some(300)));
+    assert_eq!(run(&[(0, kill(10)), (20, Event::PreStopEnded)]), (vec![Effect::Terminate], Some(30)));
+    assert_eq!(
+        run(&[(0, kill(10)), (60, Event::Tick)]),
+        (vec![Effect::AbortPreStop, Effect::Terminate], Some(70))
+    );
+    assert_eq!(
+        run(&[(0, kill(10)), (11, kill(10)), (12, kill(5)), (20, Event::PreStopEnded)]),
+        (vec![Effect::Terminate], Some(25)),
+        "a repeated kill doesn't interrupt the hooks"
+    );
+    assert_eq!(run(&[(0, kill(0))]), (vec![Effect::KillAll], Some(1)));
+    assert_eq!(run(&[(0, kill(10)), (5, kill(0))]), (vec![Effect::KillAll], Some(6)));
+    assert_eq!(run(&[(0, kill(10)), (5, Event::Gone)]), (vec![Effect::Finish], None));
 }
 
 #[test]
@@ -110,7 +139,7 @@ proptest! {
     /// `Finish` occurs exactly once, with `Gone`.
     #[test]
     fn kill_always_terminates(events in prop::collection::vec((event(), 0u64..3), 1..40)) {
-        let mut machine = Lifecycle::new(Some(S(20)), S(3));
+        let mut machine = Lifecycle::new(Some(S(20)), S(3), false);
         let (mut now, mut out, mut deadline) = (S(0), Vec::new(), None::<Duration>);
         let mut gone = 0;
         for (event, pause) in events {

@@ -25,7 +25,7 @@ use crate::outcome::{Exit, ExitRecord, Failure, KillReason};
 use crate::spec::{Limits, WindowSize};
 
 /// Version of the protocol, increased when a message or field is added.
-pub const VERSION: u32 = 8;
+pub const VERSION: u32 = 9;
 
 /// First version whose keepers support joining commands and attaching to the container's standard input.
 pub const VERSION_WITH_SESSIONS: u32 = 2;
@@ -52,8 +52,8 @@ pub const MAX_FRAME: usize = 64 << 10;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Command {
-    /// Sends SIGTERM to the container, and SIGKILL after the grace period. A later kill can only shorten the remaining
-    /// time.
+    /// Runs the `pre_stop` hooks, sends SIGTERM to the container, and SIGKILL after the grace period. A later kill can
+    /// only shorten the remaining time.
     Kill {
         /// Grace period in milliseconds; `None`: that of the spec; 0: SIGKILL at once.
         grace_ms: Option<u64>,
@@ -109,6 +109,9 @@ pub struct JoinRequest {
     /// The caller's policy allows another `user`. Otherwise that takes a container that runs as root.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_change_user: bool,
+    /// It keeps all capabilities, as with `docker exec --privileged`. The container's other restrictions hold.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub privileged: bool,
     /// As [`crate::ContainerSpec::forbidden_users`]; also checked if `user` is `None`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub forbidden_users: Vec<u32>,

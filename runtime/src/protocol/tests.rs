@@ -73,6 +73,7 @@ fn protocol_v1_matches_golden_frames() {
 fn protocol_v2_matches_golden_frames() {
     let whole = JoinRequest {
         may_change_user: false,
+        privileged: false,
         argv: vec!["sh".into()],
         program: Some("/bin/sh".into()),
         env: vec![("A".into(), "b".into())],
@@ -119,10 +120,10 @@ fn protocol_v3_matches_golden_frames() {
     let unhealthy = Health::Unhealthy { failures: 3, why: "no answer".into(), kills: true };
     let mut all = String::new();
     for results in [
-        CheckResults { health: Some(Health::Healthy), finding: None },
-        CheckResults { health: Some(unhealthy), finding: Some(Finding::HttpStatus(503)) },
-        CheckResults { health: None, finding: Some(Finding::ExitCode(1)) },
-        CheckResults { health: None, finding: Some(Finding::Connected(false)) },
+        CheckResults { health: Some(Health::Healthy), ..CheckResults::default() },
+        CheckResults { health: Some(unhealthy), finding: Some(Finding::HttpStatus(503)), ..CheckResults::default() },
+        CheckResults { finding: Some(Finding::ExitCode(1)), ..CheckResults::default() },
+        CheckResults { finding: Some(Finding::Connected(false)), ..CheckResults::default() },
     ] {
         let report = Report::Checked(results);
         writeln!(all, "< {}", text(&report)).unwrap();

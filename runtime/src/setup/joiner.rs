@@ -106,6 +106,12 @@ impl Joiner<'_> {
             role: Role::Joined { may_start_in_root: request.cwd.is_none() && request.user.is_some() },
             limits,
         };
+
+        if request.privileged {
+            let mut unrestricted = spec.clone();
+            unrestricted.isolation.capabilities = false;
+            return process.run(&unrestricted);
+        }
         process.run(spec)
     }
 

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::checks::{Check, HealthCheck};
 use crate::isolators::seccomp::Filter;
+use crate::protocol::JoinRequest;
 
 mod capability;
 mod devices;
@@ -271,6 +272,12 @@ pub struct ContainerSpec {
     /// A check whose results are only reported.
     #[serde(default)]
     pub check: Option<Check>,
+    /// Commands that run in turn once the container's command runs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub post_start: Vec<JoinRequest>,
+    /// Commands that run in turn before the stop signal, unless the kill has no grace period.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pre_stop: Vec<JoinRequest>,
 }
 
 impl ContainerSpec {
@@ -359,6 +366,8 @@ impl ContainerSpec {
             max_completion: None,
             health_check: None,
             check: None,
+            post_start: Vec::new(),
+            pre_stop: Vec::new(),
         }
     }
 

@@ -58,7 +58,7 @@ fn unhealthy_container_is_killed() {
     fs::write(&well, "").unwrap();
     // Earlier failures are within the grace period.
     let first = results(wait_for(&mut keeper, |report| matches!(report, Report::Checked(_))));
-    assert_eq!(first, CheckResults { health: Some(Health::Healthy), finding: None });
+    assert_eq!(first, CheckResults { health: Some(Health::Healthy), ..CheckResults::default() });
     fs::remove_file(&well).unwrap();
     for failures in 1..=3 {
         let why = "the command exited with status 1".to_owned();

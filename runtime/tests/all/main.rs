@@ -39,6 +39,7 @@ mod checks;
 mod conventions;
 mod endings;
 mod filesystems;
+mod hooks;
 mod hostile_images;
 mod isolation;
 mod kept_roots;

@@ -13,12 +13,12 @@ fn checked(world: &mut World, results: CheckResults) {
 }
 
 fn healthy() -> CheckResults {
-    CheckResults { health: Some(Health::Healthy), finding: None }
+    CheckResults { health: Some(Health::Healthy), ..CheckResults::default() }
 }
 
 fn unhealthy(failures: u32, kills: bool) -> CheckResults {
     let health = Some(Health::Unhealthy { failures, why: "no answer".to_owned(), kills });
-    CheckResults { health, finding: None }
+    CheckResults { health, ..CheckResults::default() }
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn check_result_is_reported_when_it_changes() {
     world.started();
     world.acknowledge();
     world.acknowledge();
-    let found = |finding| CheckResults { health: Some(Health::Healthy), finding };
+    let found = |finding| CheckResults { health: Some(Health::Healthy), finding, ..CheckResults::default() };
     for finding in [Some(Finding::ExitCode(1)), Some(Finding::ExitCode(1)), None] {
         checked(&mut world, found(finding));
         world.acknowledge();

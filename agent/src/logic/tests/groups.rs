@@ -123,7 +123,7 @@ fn the_disk_guard_stops_each_task_of_a_group_with_its_grace_period() {
 fn unhealthy_task_kills_its_group() {
     let mut world = running();
     let health = Some(Health::Unhealthy { failures: 1, why: "no answer".to_owned(), kills: true });
-    let results = CheckResults { health, finding: None };
+    let results = CheckResults { health, ..CheckResults::default() };
     world.step(Event::ContainerChecked { container: world.container_of("a"), results });
     world.end("a", ContainerExit { killed: Some(KillCause::Unhealthy), ..signal(15, true) });
     world.end("b", signal(15, true));

@@ -257,6 +257,18 @@ fn kill_stops_a_running_task() {
 }
 
 #[test]
+fn a_repeated_kill_keeps_the_requested_grace_period() {
+    let mut world = World::registered();
+    world.run(&framework("F", true), task("t"));
+    world.started();
+    world.kill("t", Some(60.0));
+    world.take_log();
+
+    world.kill("t", None);
+    assert_eq!(world.take_log(), "kill t grace 60s\n");
+}
+
+#[test]
 fn docker_tasks_get_the_longer_grace_period_of_two_flags() {
     for (stop_timeout, nanoseconds, expected) in [(0, None, 5), (20, None, 20), (20, Some(1_000_000_000), 1)]
     {

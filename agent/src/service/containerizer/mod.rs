@@ -18,6 +18,7 @@ mod fence;
 mod fetch;
 mod follow;
 mod gpu_records;
+mod hooks;
 pub(crate) mod host_paths;
 mod image;
 mod image_users;

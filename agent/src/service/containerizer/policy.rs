@@ -120,6 +120,7 @@ pub(super) fn confine(spec: &mut ContainerSpec, confinement: &Confinement) -> Re
         confinement.check_user(spec.user.as_deref().unwrap_or("root"))?;
         spec.forbidden_users = confinement.forbidden_users();
     }
+    super::hooks::confine(spec, confinement)?;
     // Whenever any user is forbidden, root is among them.
     if spec.forbidden_users.is_empty() { Ok(()) } else { keep_from_root(spec) }
 }

@@ -14,20 +14,16 @@ pub(super) fn grant(config: &Config, task: &v1::TaskInfo, spec: &mut ContainerSp
     let allowed = &config.privileges;
     let container = task.container.as_ref();
     if container.and_then(|container| container.docker.as_ref()).is_some_and(|docker| docker.privileged()) {
-        let prefix = "The task asks for docker.privileged, which this agent";
-        if config.user_namespace.is_some() {
-            return Err(format!(
-                "{prefix} can't provide: its tasks have user namespaces (namespaces/user in --isolation)"
-            ));
-        }
-        if !allowed.allow_privileged {
-            return Err(format!("{prefix} forbids; start the agent with --allow_privileged to allow it"));
-        }
+        check_privileged(config, "docker.privileged")?;
         spec.make_privileged();
         return Ok(());
     }
 
     let options = parameters::options(task)?;
+    if options.hooks.iter().any(|(_, hook)| hook.privileged) {
+        check_privileged(config, "a privileged hook")?;
+    }
+
     let request = seccomp::request_of(task);
     let is_unconfined = options.unconfined || request.is_some_and(v1::SeccompInfo::unconfined);
     let profile = if is_unconfined {
@@ -72,6 +68,18 @@ pub(super) fn grant(config: &Config, task: &v1::TaskInfo, spec: &mut ContainerSp
     spec.effective = effective.map(add_and_drop);
 
     check_capabilities(spec, &allowed.bounding)
+}
+
+/// Requires that this agent runs privileged processes. `request` names what the task asks for.
+fn check_privileged(config: &Config, request: &str) -> Result<(), String> {
+    let prefix = format!("The task asks for {request}, which this agent");
+    if config.user_namespace.is_some() {
+        return Err(format!("{prefix} can't provide: its tasks have user namespaces (namespaces/user in --isolation)"));
+    }
+    if !config.privileges.allow_privileged {
+        return Err(format!("{prefix} forbids; start the agent with --allow_privileged to allow it"));
+    }
+    Ok(())
 }
 
 /// Checks a container's bounding set against the agent's, and its effective set against its bounding set.

@@ -33,13 +33,18 @@ pub(super) fn process(
         program,
         env: command::environment(command)?,
         cwd,
-        // An image may have no user named root.
-        user: user.map(|user| if user == "root" { "0" } else { user }.to_owned()),
+        user: user.map(user_name),
         forbidden_users: Vec::new(),
         may_change_user: false,
+        privileged: false,
         terminal: tty.map(|tty| window_size(tty.window_size)),
         detach: false,
     })
+}
+
+/// A user as the runtime looks it up. An image may have no user named root.
+pub(super) fn user_name(user: &str) -> String {
+    if user == "root" { "0" } else { user }.to_owned()
 }
 
 /// The command of a container's first process. Mesos: a task in a group or an API call may omit it to run the image's

@@ -1,6 +1,7 @@
 //! Parses `docker.parameters`: the options of `docker run` that an agent's containers support.
 
 mod device;
+mod hooks;
 mod mounts;
 mod network;
 mod parameters;
@@ -17,6 +18,7 @@ use wire::v1::r_limit_info::r_limit::Type as LimitType;
 use crate::size::parse_bytes_or_number;
 
 pub use device::DeviceOption;
+pub use hooks::{Hook, HookKind, PRE_STOP_FAILURE_LABEL, PostStart};
 pub use mounts::Tmpfs;
 pub use network::{NetworkError, built_in as built_in_network, resolve_network};
 pub use parameters::{ContainerFields, LimitOptions, NameResolution, ParameterError, Parameters, split};

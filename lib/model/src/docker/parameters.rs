@@ -10,13 +10,14 @@ use wire::v1;
 use wire::v1::capability_info::Capability;
 use wire::v1::linux_info::IpcMode;
 
+use super::hooks::{Hook, HookKind};
 use super::values::{self, ExtraHost};
 use super::{DeviceOption, RunOptions, mounts, option_name, unsupported};
 use crate::size::parse_bytes_or_number;
 
-/// Maximum length of a value in bytes, except for the options of [`RunOptions`].
+/// Maximum length of a value in bytes, except for hooks and the options of [`RunOptions`].
 const MAX_VALUE: usize = 4096;
-/// Maximum number of values of a repeatable option, with the same exception.
+/// Maximum number of values of a repeatable option, except for the options of [`RunOptions`].
 const MAX_REPEATS: usize = 256;
 /// Docker: the default of `cpu-period`, in microseconds.
 const DEFAULT_CPU_PERIOD: u64 = 100_000;
@@ -59,6 +60,8 @@ pub struct Parameters {
     pub stop_signal: Option<i32>,
     /// `stop-timeout`.
     pub stop_timeout: Option<Duration>,
+    /// `post-start` and `pre-stop`, which `docker run` lacks.
+    pub hooks: Vec<(HookKind, Hook)>,
     /// `oom-score-adj`.
     pub oom_score_adj: Option<u16>,
     /// `network`, which the master [resolves](super::resolve_network).
@@ -137,6 +140,12 @@ pub enum ParameterError {
         value: String,
         /// A description of valid values.
         expected: &'static str,
+    },
+    /// A hook doesn't parse. Its value isn't quoted, since it may have a password.
+    #[error(r#"'{key}' has an invalid value; expected JSON such as {{"command": ["sync"], "working_dir": "/data"}}"#)]
+    InvalidHook {
+        /// The parameter as it was spelt.
+        key: String,
     },
     /// The option exists in Docker, but has no meaning here.
     #[error("'{key}' is not supported: {reason}")]
@@ -245,6 +254,10 @@ impl Parameters {
         if is_run_option || Parameters::is_without_effect(key) {
             return self.run.add(key, value).map_err(ParameterError::RunOption);
         }
+        if let Some(kind) = HookKind::of_parameter(key) {
+            let hook = Hook::parse(value).ok_or_else(|| ParameterError::InvalidHook { key: parameter.key() })?;
+            return parameter.push(&mut self.hooks, (kind, hook));
+        }
         if value.len() > MAX_VALUE {
             return Err(ParameterError::TooLarge { key: parameter.key() });
         }
@@ -259,6 +272,11 @@ impl Parameters {
             Some(reason) => ParameterError::Unsupported { key: parameter.key(), reason },
             None => ParameterError::Unknown { key: parameter.key() },
         })
+    }
+
+    /// The hooks of one kind, in the order in which they run.
+    pub fn hooks_of(&self, kind: HookKind) -> impl Iterator<Item = &Hook> {
+        self.hooks.iter().filter(move |(other, _)| *other == kind).map(|(_, hook)| hook)
     }
 
     /// Parses an option about the container's main process. Returns false if `name` is not such an option.

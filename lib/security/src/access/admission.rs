@@ -292,6 +292,7 @@ impl Restrictions<'_> {
             socketcall,
             sysctls,
             devices,
+            hooks,
             // Checked above, as fields of the container.
             fields: _,
             // The master converts these to fields before it checks a launch, and agents refuse them.
@@ -318,6 +319,10 @@ impl Restrictions<'_> {
             is_apparmor_unconfined: _,
         } = options;
 
+        // Agents check a hook's user, as they do the container's.
+        if hooks.iter().any(|(_, hook)| hook.privileged) {
+            self.require_with_host_users(Rule::Privileged, "a hook of the container is privileged")?;
+        }
         if unconfined {
             self.require(Rule::Privileged, "the container replaces its seccomp filter")?;
         }

@@ -5,14 +5,12 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt as _;
 
 use rustix::fs::{MemfdFlags, memfd_create};
-use rustix::io::ioctl_fionbio;
-use rustix::pipe::{PipeFlags, pipe_with};
 
 use super::{CheckContext, port};
 use crate::checks::{Check, Finding, Outcome, Probe};
-use crate::keeper::join::{JoinEvent, JoinedCommand, command_in};
+use crate::keeper::join::{JoinEvent, JoinedCommand, command_in, output_pipe, output_to};
 use crate::outcome::{Exit, Failure, Stage};
-use crate::setup::{Function, Stdio};
+use crate::setup::Function;
 
 /// Longest result of a port check in bytes.
 const MAX_RESULT: usize = 4096;
@@ -47,12 +45,12 @@ impl Attempt {
                 (request.clone(), None, output.map_err(failed)?, None)
             }
             Probe::Http { .. } | Probe::Tcp(_) => {
-                let (result, output) = result_pipe().map_err(failed)?;
+                let (result, output) = output_pipe().map_err(failed)?;
                 (port::request(check), Some(port::run as Function), output, Some(result))
             }
         };
 
-        let stdio = stdio(output).map_err(failed)?;
+        let stdio = output_to(output).map_err(failed)?;
         let command = command_in(context.container, context.cgroups, &request, function, stdio)?;
         Ok(Self { command, result, captured })
     }
@@ -98,17 +96,4 @@ fn read_tail(output: &File) -> Option<String> {
     let length = output.read_at(&mut bytes, start).ok()?;
     let text = String::from_utf8_lossy(&bytes[..length]).replace(char::is_control, " ");
     Some(text.trim().to_owned()).filter(|text| !text.is_empty())
-}
-
-/// A pipe whose reading end is non-blocking.
-fn result_pipe() -> io::Result<(OwnedFd, OwnedFd)> {
-    let (reader, writer) = pipe_with(PipeFlags::CLOEXEC)?;
-    ioctl_fionbio(&reader, true)?;
-    Ok((reader, writer))
-}
-
-/// Standard streams: no input, and one descriptor for all output.
-fn stdio(output: OwnedFd) -> io::Result<Stdio> {
-    let errors = output.try_clone()?;
-    Ok(Stdio::Files([OwnedFd::from(File::open("/dev/null")?), output, errors].map(Some)))
 }

@@ -28,7 +28,7 @@ const MAX_EXITING: usize = 8;
 pub(crate) struct Checks {
     health: Option<(RepeatedCheck, FailureCount)>,
     other: Option<RepeatedCheck>,
-    results: CheckResults,
+    pub results: CheckResults,
     /// Receives the output of check commands.
     errors: Option<OwnedFd>,
     captures_output: bool,

@@ -29,6 +29,8 @@ impl EventLoop<'_> {
                     if is_first_kill {
                         self.kill_reason = why;
                     }
+                    // The lifecycle has no effect when the hooks begin, and they can't run in a frozen container.
+                    self.thaw();
                     self.step(Event::Kill { grace });
                 }
                 Command::Statistics {} => {
@@ -82,7 +84,7 @@ impl EventLoop<'_> {
     /// whole container.
     fn send_signal(&self, signal: i32) -> Result<(), Failure> {
         let refused = |message: String| Err(Failure::refused(Stage::Exec, message));
-        if !matches!(self.lifecycle.state(), State::Running { .. } | State::Ending { .. }) {
+        if !matches!(self.lifecycle.state(), State::Running { .. } | State::PreStop { .. } | State::Ending { .. }) {
             return refused("the container's command is not running".to_owned());
         }
         if signal == init::END_ALL {

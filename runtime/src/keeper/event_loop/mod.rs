@@ -14,6 +14,7 @@ use super::checks::Checks;
 use super::clients::{Clients, Source};
 use super::exit_status::{exec_failed, exit_of, init_failed};
 use super::first_process::StartingContainer;
+use super::hooks::Hooks;
 use super::input::Input;
 use super::output::OutputFiles;
 use super::sessions::Sessions;
@@ -30,6 +31,7 @@ use crate::spec::{ContainerSpec, Controller, Limits};
 
 mod commands;
 mod group_kill;
+mod hooks;
 mod pause;
 mod start;
 
@@ -43,6 +45,7 @@ enum Wake {
     Output(usize),
     Session(usize),
     Check,
+    Hook,
     Oom,
     Caller(Source),
 }
@@ -65,6 +68,8 @@ pub(crate) struct EventLoop<'a> {
     container: Option<RunningContainer>,
     sessions: Sessions,
     checks: Checks,
+    post_start: Hooks,
+    pre_stop: Hooks,
     survives_oom_kills: bool,
     group_kill: group_kill::GroupKill,
     pause: Option<pause::Pause>,
@@ -115,8 +120,10 @@ impl<'a> EventLoop<'a> {
         mut spec: ContainerSpec,
         delayed_steps: Box<dyn FnOnce() + 'a>,
     ) -> Self {
+        let pre_stop = Hooks::new("pre_stop", std::mem::take(&mut spec.pre_stop));
         Self {
             checks: Checks::new(&mut spec, starting.errors),
+            post_start: Hooks::new("post_start", std::mem::take(&mut spec.post_start)),
             start: Some(start::Start::new(starting.stream, starting.builder.pid)),
             first: starting.builder,
             report: Some(starting.report),
@@ -125,7 +132,8 @@ impl<'a> EventLoop<'a> {
             cgroups,
             clients,
             signals,
-            lifecycle: Lifecycle::new(spec.max_completion, spec.kill_grace),
+            lifecycle: Lifecycle::new(spec.max_completion, spec.kill_grace, pre_stop.is_unfinished()),
+            pre_stop,
             begin: Instant::now(),
             grace: spec.kill_grace,
             stop_signal: spec.stop_signal.unwrap_or(libc::SIGTERM),
@@ -172,7 +180,7 @@ impl<'a> EventLoop<'a> {
                     Wake::Session(source_index) => self.sessions.handle_events(source_index),
                     Wake::Oom => self.on_oom_event(),
                     // These are handled below.
-                    Wake::Start | Wake::Check => {}
+                    Wake::Start | Wake::Check | Wake::Hook => {}
                     Wake::Caller(Source::Listener) => self.clients.accept(),
                     Wake::Caller(Source::Client(index)) => self.handle_commands(index),
                 }
@@ -187,6 +195,7 @@ impl<'a> EventLoop<'a> {
                 self.thaw();
             }
             self.check();
+            self.run_hooks();
             if let Some(steps) = self.delayed_steps.take_if(|_| self.begin.elapsed() >= SETUP_DELAY) {
                 steps();
                 self.count_pressure();
@@ -231,6 +240,9 @@ impl<'a> EventLoop<'a> {
         if self.pause.is_none() {
             for fd in self.checks.sources() {
                 watch(Wake::Check, fd, PollFlags::IN);
+            }
+            for fd in self.post_start.sources().chain(self.pre_stop.sources()) {
+                watch(Wake::Hook, fd, PollFlags::IN);
             }
         }
         for (source, fd, has_backlog) in self.clients.sources() {
@@ -303,7 +315,7 @@ impl<'a> EventLoop<'a> {
         let was_killed = match self.lifecycle.state() {
             State::Starting { sigkill_at } => sigkill_at.is_some(),
             State::Running { .. } => false,
-            State::Ending { .. } | State::Killing { .. } => true,
+            State::PreStop { .. } | State::Ending { .. } | State::Killing { .. } => true,
             State::Ended { why, .. } => why.is_some(),
         };
         if !was_killed {
@@ -315,6 +327,7 @@ impl<'a> EventLoop<'a> {
     /// Handles the exit of PID 1: reads its last reports and the remaining output, reaps it, and determines the outcome.
     fn on_exit(&mut self) -> ContainerOutcome {
         self.read_reports();
+        self.pump_hooks();
         self.outputs.finish();
         self.reap();
         self.step(Event::Gone);
@@ -333,6 +346,10 @@ impl<'a> EventLoop<'a> {
                 Effect::Announce { why, grace } => {
                     let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
                     self.clients.broadcast(&Report::Killing { reason: why, grace_ms });
+                    Ok(())
+                }
+                Effect::AbortPreStop => {
+                    self.abort_pre_stop();
                     Ok(())
                 }
                 Effect::Terminate => self.terminate(),
