@@ -12,7 +12,11 @@ use super::state::Task;
 use super::status::StatusDraft;
 
 /// The label for a status with this state, if there is anything to report.
-pub(super) fn status_label(task: &v1::TaskInfo, state: TaskState, results: &CheckResults) -> Option<v1::Label> {
+pub(super) fn status_label(
+    task: &v1::TaskInfo,
+    state: TaskState,
+    results: &CheckResults,
+) -> Option<v1::Label> {
     let (key, value) = match state {
         TaskState::Running => (PostStart::LABEL, post_start(task, results)?.to_label()),
         state if state.is_terminal() => (PRE_STOP_FAILURE_LABEL, results.pre_stop_failure.clone()?),
@@ -38,6 +42,7 @@ fn post_start(task: &v1::TaskInfo, results: &CheckResults) -> Option<PostStart> 
         return result.clone().err().map(PostStart::Failed);
     }
     let parameters = &task.container.as_ref()?.docker.as_ref()?.parameters;
-    let is_hook = |parameter: &v1::Parameter| HookKind::of_parameter(&parameter.key) == Some(HookKind::PostStart);
+    let is_hook =
+        |parameter: &v1::Parameter| HookKind::of_parameter(&parameter.key) == Some(HookKind::PostStart);
     parameters.iter().any(is_hook).then_some(PostStart::Running)
 }

@@ -92,7 +92,8 @@ impl State {
         let run = task.run.clone();
         let mut status = to_status(now, key, &run.agent, uuid, draft);
         if task.container.is_some()
-            && let Some(label) = super::hooks::status_label(&task.info, task.state, &results.unwrap_or_default())
+            && let Some(label) =
+                super::hooks::status_label(&task.info, task.state, &results.unwrap_or_default())
         {
             status.labels.get_or_insert_default().labels.push(label);
         }

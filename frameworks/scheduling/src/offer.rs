@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use model::docker::PostStart;
 use model::resources::BadResource;
 use model::{AgentId, Milli, OfferId, Resources, TaskId, TaskState, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -80,6 +81,8 @@ pub struct Status {
     pub is_refused: bool,
     /// The result of the agent's health check.
     pub healthy: Option<bool>,
+    /// Only while the `post_start` hooks run, or if one has failed. The master's own statuses lack it.
+    pub post_start: Option<PostStart>,
     pub message: String,
     /// Networks in which the container has addresses of its own, in the order of its interfaces.
     pub networks: Vec<NetworkAddresses>,
@@ -176,6 +179,8 @@ pub fn read_status(status: &v1::TaskStatus) -> Status {
         is_refused: status.reason() == Reason::ContainerLimitationDisk
             || has_label(api::labels::PULL_FAILED_LABEL),
         healthy: status.healthy,
+        post_start: model::services::label(status.labels.as_ref(), PostStart::LABEL)
+            .and_then(PostStart::from_label),
         message: status.message.clone().unwrap_or_default(),
         networks: networks.collect(),
         facts: TaskFacts::read(status),

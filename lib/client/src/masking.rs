@@ -241,7 +241,8 @@ mod tests {
             (json!(["mysqladmin", "-phunter2", "shutdown"]), true),
             (json!(["nginx", "-s", "quit"]), false),
         ] {
-            let mut parameters = json!([{"key": "pre-stop", "value": json!({"command": command}).to_string()}]);
+            let mut parameters =
+                json!([{"key": "pre-stop", "value": json!({"command": command}).to_string()}]);
             let field = "container.docker.parameters".to_owned();
             let mut change = FieldChange { field, old: Value::Null, new: parameters.clone() };
 

@@ -94,7 +94,7 @@ api::responses! {
     struct DiscoveryPorts { ports: Vec<DiscoveryPort> }
     struct DiscoveryPort { number: u64, labels: PortLabels }
     struct PortLabels { labels: Vec<Label> }
-    struct TaskStatus { state: String, timestamp: Option<f64>, healthy: Option<bool>, container_status: ContainerStatus }
+    struct TaskStatus { state: String, timestamp: Option<f64>, healthy: Option<bool>, labels: Vec<Label>, container_status: ContainerStatus }
     struct ContainerStatus { container_id: ContainerId, network_infos: Vec<NetworkAddresses> }
     struct NetworkAddresses { name: String, ip_addresses: Vec<NetworkAddress> }
     struct NetworkAddress { ip_address: String }

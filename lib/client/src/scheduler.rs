@@ -1,6 +1,7 @@
 //! The HTTP client that the Marathon and Chronos clients share: leader lookup, failover and warnings.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use api::responses::{Response, parse};
 use api::{ErrorBody, ErrorCode};
@@ -8,7 +9,7 @@ use coordination::{HostPort, MasterLocator};
 use http::header::WARNING;
 use http::{HeaderName, Method, StatusCode};
 use http_client::{HttpClient, HttpError, HttpRequest, HttpResponse};
-use model::overview::PODS_AS_APPS;
+use model::overview::{PODS_AS_APPS, STOP_TIMEOUT_PARAMETER};
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
@@ -96,6 +97,8 @@ pub struct SchedulerClient {
     warn: fn(&str),
     /// Stands in for the master that the scheduler reports.
     master: Option<Master>,
+    /// Replaces the grace period of the tasks that its requests stop.
+    stop_timeout: Option<Duration>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -126,13 +129,27 @@ impl SchedulerClient {
         doubt: Option<String>,
         warn: fn(&str),
     ) -> SchedulerClient {
-        SchedulerClient { http, locator, last_address: Mutex::default(), name, doubt, warn, master: None }
+        SchedulerClient {
+            http,
+            locator,
+            last_address: Mutex::default(),
+            name,
+            doubt,
+            warn,
+            master: None,
+            stop_timeout: None,
+        }
     }
 
     /// Makes this the scheduler's master, whichever address the scheduler reports.
     #[must_use]
     pub fn with_master(self, master: Master) -> SchedulerClient {
         SchedulerClient { master: Some(master), ..self }
+    }
+
+    /// Sets the grace period of the tasks that later requests stop.
+    pub fn set_stop_timeout(&mut self, timeout: Duration) {
+        self.stop_timeout = Some(timeout);
     }
 
     /// Silences the warnings in responses, for callers that take them from a dry run, where they can name the workload.
@@ -146,7 +163,12 @@ impl SchedulerClient {
             self.doubt.clone(),
             |_| (),
         );
-        SchedulerClient { last_address: Mutex::new(last_address), master: self.master.clone(), ..quiet }
+        SchedulerClient {
+            last_address: Mutex::new(last_address),
+            master: self.master.clone(),
+            stop_timeout: self.stop_timeout,
+            ..quiet
+        }
     }
 
     /// Sends a request, and prints the warnings in its response.
@@ -157,6 +179,15 @@ impl SchedulerClient {
             return Err(Error::WrongServer(doubt.clone()));
         }
 
+        let mut path = path.to_owned();
+        if let Some(timeout) = self.stop_timeout
+            && method != Method::GET
+        {
+            let separator = if path.contains('?') { '&' } else { '?' };
+            path = format!("{path}{separator}{STOP_TIMEOUT_PARAMETER}={}", timeout.as_millis());
+        }
+
+        let path = path.as_str();
         let request = body.map_or_else(|| HttpRequest::get(path), |body| json_request(path, body));
         // Only Marathon knows this header.
         let (name, value) = PODS_AS_APPS;

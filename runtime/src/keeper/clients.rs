@@ -281,7 +281,8 @@ mod tests {
 
     #[test]
     fn later_callers_receive_the_last_check_results() {
-        let results = |code| CheckResults { finding: Some(Finding::ExitCode(code)), ..CheckResults::default() };
+        let results =
+            |code| CheckResults { finding: Some(Finding::ExitCode(code)), ..CheckResults::default() };
         let mut clients = Clients::new(UnixStream::pair().unwrap().0);
         clients.announce(&Report::Started { pid: 7, at_ms: 1 });
         for code in [1, 2] {

@@ -83,7 +83,9 @@ impl Hooks {
                 JoinEvent::Terminal(_) | JoinEvent::Running { .. } => {}
                 JoinEvent::Ended(Exit::Code(0)) => break Ok(()),
                 JoinEvent::Ended(Exit::Code(code)) => break Err(format!("exited with status {code}")),
-                JoinEvent::Ended(Exit::Signal(signal)) => break Err(format!("was killed by signal {signal}")),
+                JoinEvent::Ended(Exit::Signal(signal)) => {
+                    break Err(format!("was killed by signal {signal}"));
+                }
                 JoinEvent::Failed(failure) => break Err(format!("could not start: {failure}")),
             }
         };

@@ -119,11 +119,15 @@ impl Lifecycle {
             (State::Starting { sigkill_at: Some(sigkill_at) }, Event::Tick) if now >= sigkill_at => {
                 end(now, KillReason::Requested, Duration::ZERO, out)
             }
-            (State::Running { .. }, Event::Kill { grace }) => self.stop(now, KillReason::Requested, grace, out),
+            (State::Running { .. }, Event::Kill { grace }) => {
+                self.stop(now, KillReason::Requested, grace, out)
+            }
             (State::Running { until: Some(until) }, Event::Tick) if now >= until => {
                 self.stop(now, KillReason::CompletionTime, self.grace, out)
             }
-            (State::PreStop { why, .. }, Event::Kill { grace }) if grace.is_zero() => end(now, why, grace, out),
+            (State::PreStop { why, .. }, Event::Kill { grace }) if grace.is_zero() => {
+                end(now, why, grace, out)
+            }
             (State::PreStop { why, grace: earlier, until }, Event::Kill { grace }) => {
                 State::PreStop { why, grace: grace.min(earlier), until }
             }
@@ -143,7 +147,9 @@ impl Lifecycle {
                 finish(sigkill_at.map(|_| KillReason::Requested), false, out)
             }
             (State::Running { .. }, Event::Gone) => finish(None, false, out),
-            (State::PreStop { why, .. } | State::Ending { why, .. }, Event::Gone) => finish(Some(why), false, out),
+            (State::PreStop { why, .. } | State::Ending { why, .. }, Event::Gone) => {
+                finish(Some(why), false, out)
+            }
             (State::Killing { why, .. }, Event::Gone) => finish(Some(why), true, out),
             (state @ (State::Starting { .. } | State::Running { .. }), Event::Tick) => state,
             (state @ (State::Ending { .. } | State::Killing { .. }), Event::Tick) => state,

@@ -121,7 +121,11 @@ fn protocol_v3_matches_golden_frames() {
     let mut all = String::new();
     for results in [
         CheckResults { health: Some(Health::Healthy), ..CheckResults::default() },
-        CheckResults { health: Some(unhealthy), finding: Some(Finding::HttpStatus(503)), ..CheckResults::default() },
+        CheckResults {
+            health: Some(unhealthy),
+            finding: Some(Finding::HttpStatus(503)),
+            ..CheckResults::default()
+        },
         CheckResults { finding: Some(Finding::ExitCode(1)), ..CheckResults::default() },
         CheckResults { finding: Some(Finding::Connected(false)), ..CheckResults::default() },
     ] {

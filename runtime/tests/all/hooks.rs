@@ -13,7 +13,10 @@ fn hook(line: &str) -> JoinRequest {
 
 /// A container whose command writes to its standard error when it gets the stop signal.
 fn server(world: &World, id: &str) -> ContainerSpec {
-    world.script(id, "trap 'echo term >&2; exit' TERM; echo $$ >/tmp/pid; echo up; while :; do sleep 0.05; done")
+    world.script(
+        id,
+        "trap 'echo term >&2; exit' TERM; echo $$ >/tmp/pid; echo up; while :; do sleep 0.05; done",
+    )
 }
 
 fn start(world: &World, spec: &ContainerSpec) -> KeeperHandle {

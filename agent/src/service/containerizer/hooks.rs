@@ -40,9 +40,11 @@ pub(super) fn confine(spec: &mut ContainerSpec, confinement: &Confinement) -> Re
             confinement.check_user(if user == "0" { "root" } else { user })?;
         }
         if hook.privileged && !spec.forbidden_users.is_empty() {
-            return Err("The task asks for a privileged hook, which is equivalent to root, and run_tasks in the ACL \
+            return Err(
+                "The task asks for a privileged hook, which is equivalent to root, and run_tasks in the ACL \
                         file forbids root; leave it out"
-                .to_owned());
+                    .to_owned(),
+            );
         }
 
         hook.may_change_user = true;
@@ -66,13 +68,18 @@ mod tests {
         options.add("pre-stop", r#"{"command": ["c"], "privileged": true}"#).unwrap();
         let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         let mut spec = ContainerSpec::new(ContainerId::new("c").unwrap(), Vec::new());
-        spec.env = vec![pair("A", "main"), pair("TEPUI_POST_START_1_A", "b"), pair("TEPUI_PRE_STOP_0_A", "c")];
+        spec.env =
+            vec![pair("A", "main"), pair("TEPUI_POST_START_1_A", "b"), pair("TEPUI_PRE_STOP_0_A", "c")];
 
         add_to_spec(&Config { switch_user: true, ..defaults() }, &options, &mut spec);
 
-        let hook = |program: &str, env| JoinRequest { argv: vec![program.into()], env, ..JoinRequest::default() };
-        let second =
-            JoinRequest { user: Some("0".into()), cwd: Some("/tmp".into()), ..hook("b", vec![pair("A", "b")]) };
+        let hook =
+            |program: &str, env| JoinRequest { argv: vec![program.into()], env, ..JoinRequest::default() };
+        let second = JoinRequest {
+            user: Some("0".into()),
+            cwd: Some("/tmp".into()),
+            ..hook("b", vec![pair("A", "b")])
+        };
         assert_eq!(spec.env, [pair("A", "main")]);
         assert_eq!(spec.post_start, [hook("a", Vec::new()), second]);
         assert_eq!(spec.pre_stop, [JoinRequest { privileged: true, ..hook("c", vec![pair("A", "c")]) }]);

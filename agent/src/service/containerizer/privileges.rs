@@ -74,7 +74,9 @@ pub(super) fn grant(config: &Config, task: &v1::TaskInfo, spec: &mut ContainerSp
 fn check_privileged(config: &Config, request: &str) -> Result<(), String> {
     let prefix = format!("The task asks for {request}, which this agent");
     if config.user_namespace.is_some() {
-        return Err(format!("{prefix} can't provide: its tasks have user namespaces (namespaces/user in --isolation)"));
+        return Err(format!(
+            "{prefix} can't provide: its tasks have user namespaces (namespaces/user in --isolation)"
+        ));
     }
     if !config.privileges.allow_privileged {
         return Err(format!("{prefix} forbids; start the agent with --allow_privileged to allow it"));

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::{DeploymentId, PathId, Version};
 use model::history::Author;
@@ -34,6 +35,7 @@ pub(super) struct NewDeployment {
     pub groups: Groups,
     /// When to abort the deployment; `None` uses the apps' labels.
     pub limits: Option<Limits>,
+    pub stop_timeout: Option<Duration>,
     /// The reason given for the deployments that it replaces.
     pub reason: String,
     pub author: Author,
@@ -50,7 +52,15 @@ struct DeploymentApps {
 impl NewDeployment {
     pub(super) fn of(version: Version, goals: Goals, author: Author) -> NewDeployment {
         let reason = "Another deployment superseded it".to_owned();
-        NewDeployment { version, goals, groups: Groups::new(), limits: None, reason, author }
+        NewDeployment {
+            version,
+            goals,
+            groups: Groups::new(),
+            limits: None,
+            stop_timeout: None,
+            reason,
+            author,
+        }
     }
 }
 
@@ -63,8 +73,17 @@ impl State {
         out: &mut Vec<Effect>,
     ) -> Result<Accepted, RequestError> {
         self.check_unchanged(&change)?;
-        let Change { apps, mut groups, whole_group, force, limits, awaits_ports, start_periods, author } =
-            change;
+        let Change {
+            apps,
+            mut groups,
+            whole_group,
+            force,
+            limits,
+            awaits_ports,
+            start_periods,
+            stop_timeout,
+            author,
+        } = change;
         self.add_new_groups(&apps, &mut groups);
 
         let version = self.last_version.next(now.wall);
@@ -104,7 +123,7 @@ impl State {
         }
 
         let groups = self.set_groups(groups, out);
-        let new = NewDeployment { groups, limits, ..NewDeployment::of(version, goals, author) };
+        let new = NewDeployment { groups, limits, stop_timeout, ..NewDeployment::of(version, goals, author) };
         let deployment = self.start_deployment(now, new, out);
         if whole_group.is_none() {
             deleted.iter().for_each(|app| self.keep_group(app, out));
@@ -199,7 +218,7 @@ impl State {
         new: NewDeployment,
         out: &mut Vec<Effect>,
     ) -> DeploymentId {
-        let NewDeployment { version, goals, mut groups, limits, reason, author } = new;
+        let NewDeployment { version, goals, mut groups, limits, stop_timeout, reason, author } = new;
         self.last_version = self.last_version.max(version);
         let id = DeploymentId::from_bytes(self.random.uuid());
         let DeploymentApps { apps, unfinished } = self.take_over_conflicts(now, &goals, &reason, out);
@@ -236,8 +255,16 @@ impl State {
             let limit = limits.or_else(label_limits).and_then(|limits| RolloutLimit::new(limits, now));
             // Only the first app's rollout stores the groups; the others get an empty map.
             let groups = std::mem::take(&mut groups);
-            record.rollout =
-                Some(Rollout { deployment: id, version, previous, cancelled, replaced, limit, groups });
+            record.rollout = Some(Rollout {
+                deployment: id,
+                version,
+                previous,
+                cancelled,
+                replaced,
+                limit,
+                stop_timeout,
+                groups,
+            });
             self.store_app(app, out);
             self.join_deployment(now, app, Instant::ZERO);
         }

@@ -98,6 +98,8 @@ pub struct Change {
     pub awaits_ports: bool,
     /// For the timeout of that wait: Compose's `start_period` of some apps, in seconds.
     pub start_periods: BTreeMap<PathId, u64>,
+    /// The grace period of the instances that it stops, in place of their own.
+    pub stop_timeout: Option<Duration>,
     pub author: Author,
 }
 

@@ -102,6 +102,7 @@ mod tests {
             app.desired = Some(Goal { version, config: version, count, roots: None, spec });
         }
         app.rollout = is_deploying.then(|| Rollout {
+            stop_timeout: None,
             deployment: DeploymentId::from_bytes([0; 16]),
             version: Version::default(),
             previous: None,

@@ -115,10 +115,12 @@ impl State {
         if !is_due || instance.last_kill.is_some_and(|last| now < last + MIN_KILL_INTERVAL) {
             return;
         }
+
+        let stop_timeout = self.rollout(&id.app).and_then(|rollout| rollout.stop_timeout);
         out.extend(instance.open_tasks(id).map(|(task, container)| Effect::Kill {
             task,
             agent: Some(instance.record.agent.id.clone()),
-            grace: instance.spec.kill_grace(container),
+            grace: stop_timeout.or_else(|| instance.spec.kill_grace(container)),
         }));
         // A new master drops the KILL if the agent hasn't reregistered yet, so the first status repeats it at once.
         if instance.is_confirmed(self.session)

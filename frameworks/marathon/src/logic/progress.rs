@@ -117,6 +117,7 @@ impl State {
             count += 1;
             instance.record.config == goal.config
                 && instance.phase == Phase::Running
+                && !instance.runs_post_start()
                 && (!needs_health || (instance.health() == Health::Healthy && !instance.awaits_ports()))
         });
         are_ready && goal.count == Count::Number(count)

@@ -230,7 +230,9 @@ impl State {
             }
             (Phase::Launching | Phase::Unreachable(_), _) => Availability::Down,
             (Phase::Running, Health::Unhealthy) => Availability::Unhealthy,
-            (Phase::Running, _) if instance.awaits_ports() => Availability::Starting,
+            (Phase::Running, _) if instance.awaits_ports() || instance.runs_post_start() => {
+                Availability::Starting
+            }
             (Phase::Running, Health::Unknown) if unobserved => Availability::Unknown,
             (Phase::Running, Health::Unknown | Health::Failing) => Availability::Starting,
             (Phase::Running, Health::Healthy) if in_deployment && instance.record.awaits_readiness => {

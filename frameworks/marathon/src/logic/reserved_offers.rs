@@ -240,6 +240,7 @@ impl State {
                 is_interrupted: false,
                 is_oom_kill: false,
                 is_refused: false,
+                post_start: None,
                 facts: None,
                 healthy: None,
                 message: "Its host has registered as another agent".to_owned(),

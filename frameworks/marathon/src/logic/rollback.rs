@@ -85,7 +85,12 @@ impl State {
 
         // A rollback is never aborted automatically.
         let limits = Some(Limits { timeout: None, failures: None, roll_back: false });
-        let new = NewDeployment { version, goals, groups, limits, reason: reason.to_owned(), author };
+        let new = NewDeployment {
+            groups,
+            limits,
+            reason: reason.to_owned(),
+            ..NewDeployment::of(version, goals, author)
+        };
         let deployment = self.start_deployment(now, new, out);
         Ok(Accepted { deployment: Some(deployment), version })
     }

@@ -2,6 +2,7 @@
 
 use api::{DeploymentId, InstanceId, PathId, Uuid, Version};
 use core::net::Ipv4Addr;
+use model::docker::PostStart;
 use model::history::Author;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -192,6 +193,9 @@ pub struct Rollout {
     /// When this app causes the deployment to be aborted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<RolloutLimit>,
+    /// The grace period of the instances that stop meanwhile, in place of their own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop_timeout: Option<Duration>,
     /// The groups' settings before the deployment changed them. Only one of its apps has them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub groups: BTreeMap<PathId, Option<Group>>,
@@ -337,6 +341,8 @@ pub struct InstanceState {
     /// Networks in which the container has addresses of its own.
     pub networks: Vec<NetworkAddresses>,
     pub checks: Vec<CheckState>,
+    /// As its agent has last reported it to this leader.
+    pub(super) post_start: Option<PostStart>,
     /// The times of its record on the monotonic clock, for timeouts.
     pub(super) launched_at: Instant,
     pub(super) started_at: Option<Instant>,

@@ -297,6 +297,8 @@ impl State {
         // readiness report then, so that is sent again.
         if status.acknowledge.is_empty() {
             instance.reported_readiness = None;
+        } else {
+            instance.post_start.clone_from(&status.post_start);
         }
 
         // A new leader receives the state of all tasks. Only those that differ from their records are published.
@@ -411,6 +413,7 @@ impl InstanceState {
             networks: Vec::new(),
             prepared: None,
             checks: Vec::new(),
+            post_start: None,
             health_unobserved: is_unobserved,
             last_response: None,
             readiness_observed: false,
@@ -420,6 +423,10 @@ impl InstanceState {
             is_leaving: false,
             unsaved: false,
         }
+    }
+
+    pub(super) fn runs_post_start(&self) -> bool {
+        self.post_start == Some(model::docker::PostStart::Running)
     }
 
     /// Stores the instance's record now, including any change that was delayed.

@@ -14,6 +14,7 @@ mod gpus;
 mod groups;
 mod growth;
 mod history;
+mod hooks;
 mod image_volumes;
 mod json;
 mod launch_checks;

@@ -239,6 +239,7 @@ impl Scheduler {
             is_interrupted: false,
             is_oom_kill: false,
             is_refused: false,
+            post_start: None,
             facts: None,
             healthy: None,
             message: "as the test says".to_owned(),

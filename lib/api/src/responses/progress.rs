@@ -1,6 +1,9 @@
 //! The responses from which a deploy takes its verdict. Only tepui's Marathon sends them, from these types, so a missing
 //! key is an error.
 
+use std::collections::BTreeMap;
+
+use model::docker::PostStart;
 use serde::{Deserialize, Serialize};
 
 use super::App;
@@ -36,6 +39,9 @@ pub struct AppProgress {
     pub port_timeout_seconds: u64,
     /// The ids of the instances that get no requests until they open a port.
     pub awaiting_ports: Vec<String>,
+    /// The instances whose `post_start` hooks still run or have failed, by id.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub post_start: BTreeMap<String, PostStart>,
 }
 
 /// `/overview/stack`. Marathon writes each app as JSON, of which an [`App`] is a part.

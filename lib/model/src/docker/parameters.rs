@@ -255,7 +255,8 @@ impl Parameters {
             return self.run.add(key, value).map_err(ParameterError::RunOption);
         }
         if let Some(kind) = HookKind::of_parameter(key) {
-            let hook = Hook::parse(value).ok_or_else(|| ParameterError::InvalidHook { key: parameter.key() })?;
+            let hook =
+                Hook::parse(value).ok_or_else(|| ParameterError::InvalidHook { key: parameter.key() })?;
             return parameter.push(&mut self.hooks, (kind, hook));
         }
         if value.len() > MAX_VALUE {

@@ -11,6 +11,15 @@ use crate::history::Author;
 /// in the form of apps. Other clients don't expect them there.
 pub const PODS_AS_APPS: (&str, &str) = ("x-tepui-pods", "as-apps");
 
+/// A query parameter of Marathon and Chronos: the grace period of the tasks that this request stops, in milliseconds.
+/// As a value of `embed`, it is also the key by which Marathon's `/v2/info` confirms that it knows the parameter.
+pub const STOP_TIMEOUT_PARAMETER: &str = "stopTimeoutMillis";
+
+/// Parses a value of [`STOP_TIMEOUT_PARAMETER`].
+pub fn parse_stop_timeout(text: &str) -> Option<core::time::Duration> {
+    text.parse::<u32>().ok().map(|millis| core::time::Duration::from_millis(millis.into()))
+}
+
 /// The state of an app that would count as running or healthy, but has an instance on an agent that doesn't answer.
 pub const UNKNOWN_STATE: &str = "unknown";
 

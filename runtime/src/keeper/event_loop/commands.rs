@@ -84,7 +84,10 @@ impl EventLoop<'_> {
     /// whole container.
     fn send_signal(&self, signal: i32) -> Result<(), Failure> {
         let refused = |message: String| Err(Failure::refused(Stage::Exec, message));
-        if !matches!(self.lifecycle.state(), State::Running { .. } | State::PreStop { .. } | State::Ending { .. }) {
+        if !matches!(
+            self.lifecycle.state(),
+            State::Running { .. } | State::PreStop { .. } | State::Ending { .. }
+        ) {
             return refused("the container's command is not running".to_owned());
         }
         if signal == init::END_ALL {

@@ -6,8 +6,9 @@ use crate::logic::planner::facts::{Facts, Step};
 use crate::logic::planner::findings::Findings;
 use crate::logic::planner::plan::Plan;
 
-/// The options of `docker run` that need an agent's consent.
-const GUARDED: [&str; 6] = ["cap-add", "device", "pid", "ipc", "privileged", "security-opt"];
+/// The options of `docker run` that may need an agent's consent.
+const GUARDED: [&str; 8] =
+    ["cap-add", "device", "pid", "ipc", "privileged", "security-opt", "post-start", "pre-stop"];
 
 /// Adds an error for each new or replaced service whose privileges all of its eligible agents refuse.
 pub fn check(facts: &Facts, plan: &Plan, findings: &mut Findings) -> Step<()> {

@@ -129,6 +129,9 @@ pub fn progress(app: &App) -> String {
         let healthy = app.new_instances().filter(|task| task.is_healthy() == Some(true)).count();
         text.push_str(&format!(", {healthy} healthy"));
     }
+    if super::post_start::is_running(app) {
+        text.push_str(", waiting for post_start");
+    }
     match app.old_count() {
         0 => {}
         1 => text.push_str(", 1 old one left"),

@@ -168,6 +168,10 @@ impl Target {
             return WaitState::Pending;
         }
 
+        if let Some(state) = super::post_start::wait_state(app, self.sent.as_deref()) {
+            return state;
+        }
+
         // `has_exited` stays set after a crash long ago, which says nothing about the instances of this change.
         let is_first_launch = self.sent.is_some()
             && failure.is_none()

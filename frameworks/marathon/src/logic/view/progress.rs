@@ -54,6 +54,12 @@ impl View {
             awaiting_ports: awaiting_ports
                 .map(|(instance, _)| instance.task_id().as_str().to_owned())
                 .collect(),
+            post_start: self
+                .counted_instances(id)
+                .filter_map(|(id, instance)| {
+                    Some((id.task_id().as_str().to_owned(), instance.post_start.clone()?))
+                })
+                .collect(),
             has_exited: !is_held && app.restarts.has_exited,
             finished: exits.finished().into(),
             failed: exits.failed() as u64,

@@ -43,6 +43,7 @@ fn running(app: &Value, port: u16) -> (InstanceId, View) {
         is_interrupted: false,
         is_oom_kill: false,
         is_refused: false,
+        post_start: None,
         facts: None,
         healthy: None,
         message: String::new(),

@@ -1,0 +1,53 @@
+//! What the `post_start` hooks of a service mean for a command that waits for it.
+//!
+//! Docker Compose: a service has started once its hooks have ended. If one fails, so does the command that has started the
+//! container, but the container runs on, and the next command accepts it.
+
+use client::{App, Instance};
+use model::docker::PostStart;
+
+use super::target::WaitState;
+
+fn states(app: &App) -> impl Iterator<Item = (&Instance, &PostStart)> {
+    app.new_instances().filter_map(|task| Some((task, app.progress.post_start.get(&task.id)?)))
+}
+
+pub(super) fn is_running(app: &App) -> bool {
+    states(app).any(|(_, state)| *state == PostStart::Running)
+}
+
+/// `None` if the hooks have no bearing on the wait. `sent` is the version of the command's change, if any.
+pub(super) fn wait_state(app: &App, sent: Option<&str>) -> Option<WaitState> {
+    for (task, state) in states(app) {
+        if let PostStart::Failed(why) = state
+            && sent.is_some_and(|sent| task.staged_at.as_str() >= sent)
+        {
+            return Some(WaitState::Failed(format!(
+                "it runs, but its {why}; see `tepui app logs {}`",
+                app.id
+            )));
+        }
+    }
+    is_running(app).then_some(WaitState::Pending)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_failed_hook_fails_only_the_command_that_started_it() {
+        let mut app: App = client::view(&json!({"id": "/shop/db", "tasks": [{"id": "a", "stagedAt": "2"}]}));
+        assert_eq!(wait_state(&app, Some("1")), None);
+
+        app.progress.post_start.insert("a".into(), PostStart::Running);
+        assert_eq!(wait_state(&app, None), Some(WaitState::Pending));
+
+        app.progress.post_start.insert("a".into(), PostStart::Failed("hook has failed".into()));
+        let why = "it runs, but its hook has failed; see `tepui app logs /shop/db`";
+        assert_eq!(wait_state(&app, Some("1")), Some(WaitState::Failed(why.into())));
+        assert_eq!([wait_state(&app, Some("3")), wait_state(&app, None)], [None, None]);
+    }
+}
