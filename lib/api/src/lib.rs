@@ -18,6 +18,7 @@ pub mod fields;
 pub mod host_paths;
 mod ids;
 mod job_name;
+pub mod job_stop;
 pub mod labels;
 pub mod losses;
 pub mod networks;

@@ -68,8 +68,28 @@ pub fn stopped_count(app: &App) -> Option<&str> {
     if app.instances == 0 { label(app, STOPPED_LABEL) } else { None }
 }
 
-/// The body of the PUT that stops an app; none if it is scaled to 0.
+/// The one-shot jobs for which a deploy has [stopped](api::job_stop) an app.
+pub fn stopped_for(app: &App) -> Option<Vec<&str>> {
+    stopped_count(app)?;
+    api::job_stop::jobs(label(app, STOPPED_FOR_VOLUME_LABEL)?)
+}
+
+/// Why a start leaves an app alone: its old version must not run beside these jobs, nor unasked on their result.
+pub fn refuse_start(app: &App) -> Option<String> {
+    Some(format!(
+        "{}: a deploy has stopped it for {}; finish that deploy with `up` or `apply`, or undo it with `tepui rollback -p {}`",
+        app.id,
+        stopped_for(app)?.join(", "),
+        label(app, STACK_LABEL).unwrap_or("STACK")
+    ))
+}
+
+/// The body of the PUT that stops an app; none if it is scaled to 0. A deploy's stop becomes the user's.
 pub fn stop_change(app: &App) -> Option<Value> {
+    if stopped_for(app).is_some() {
+        return Some(scale_change(app, json!(0), stopped_count(app).map(str::to_owned)));
+    }
+
     let count = label(app, INSTANCES_LABEL).map_or_else(|| app.instances.to_string(), str::to_owned);
     (count != "0").then(|| scale_change(app, json!(0), Some(count)))
 }
@@ -138,6 +158,16 @@ mod tests {
         assert_eq!(schedule_change(&stopped, true), None);
         assert_eq!(schedule_change(&stopped, false).unwrap()["disabled"], false);
         assert_eq!(schedule_change(&json!({"schedule": "@daily"}), true), None);
+    }
+
+    #[test]
+    fn a_stop_by_a_deploy_refuses_a_start_until_the_user_stops_it_too() {
+        let labels = json!({STOPPED_LABEL: "2", STOPPED_FOR_VOLUME_LABEL: api::job_stop::mark(&["a", "b"])});
+        let app: App = view(&json!({"id": "/web", "instances": 0, "labels": labels}));
+        assert!(refuse_start(&app).unwrap().contains("has stopped it for a, b;"));
+
+        let stopped: App = view(&stop_change(&app).unwrap());
+        assert_eq!((refuse_start(&stopped), stopped_count(&stopped)), (None, Some("2")));
     }
 
     #[test]

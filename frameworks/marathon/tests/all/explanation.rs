@@ -95,3 +95,17 @@ fn an_app_that_depends_on_others_waits_for_them() {
     let waits = explain(&scheduler, "/shop/web").headline;
     assert_eq!(waits, "waits until the apps that it depends on run: /shop/db");
 }
+
+#[test]
+fn a_stop_by_a_deploy_is_critical_unlike_the_users() {
+    let mut scheduler = Scheduler::new();
+    let mut labels = json!({api::labels::STOPPED_LABEL: "1", "tepui.stack": "shop"});
+    scheduler.put("/shop/web", json!({"cmd": "run 1", "instances": 0, "labels": labels}));
+    assert_eq!(scheduler.view().problems(scheduler.now), []);
+
+    labels[api::labels::STOPPED_FOR_VOLUME_LABEL] = json!(api::job_stop::mark(&["shop-migrate"]));
+    scheduler.put("/shop/web", json!({"cmd": "run 1", "instances": 0, "labels": labels}));
+    let problem = scheduler.view().problems(scheduler.now).remove(0);
+    assert!(problem.is_critical() && problem.cause.contains("shop-migrate"), "{problem}");
+    assert!(problem.remedy.contains("tepui rollback -p shop"), "{problem}");
+}

@@ -11,7 +11,7 @@ use super::{
     AppDefinition, Container, External, Field, JobDefinition, JobSecret, Network, Parameter, PodDefinition,
     Port, Scalars, SecretSource, Volume,
 };
-use crate::labels::{INSTANCES_LABEL, SCHEDULED_LABEL, STOPPED_LABEL};
+use crate::labels::{INSTANCES_LABEL, SCHEDULED_LABEL, STOPPED_FOR_VOLUME_LABEL, STOPPED_LABEL};
 use crate::{Count, PathId};
 
 objects! {
@@ -145,6 +145,11 @@ impl Definition {
             return self.is_scheduled_service() && job.disabled.get() == Some(&true);
         }
         self.label(STOPPED_LABEL).is_some() && self.count() == Count::Number(0)
+    }
+
+    /// The one-shot jobs for which a deploy has [stopped](crate::job_stop) it.
+    pub fn stopped_for(&self) -> Option<Vec<&str>> {
+        if self.is_stopped() { crate::job_stop::jobs(self.label(STOPPED_FOR_VOLUME_LABEL)?) } else { None }
     }
 
     /// What one instance requests of `cpus`, `mem`, `disk` or `gpus`, if that is given.

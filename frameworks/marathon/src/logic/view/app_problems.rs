@@ -79,6 +79,21 @@ impl InstanceState {
     }
 }
 
+/// The problem of an app that a command has stopped in order to start it again. `mark` says what for.
+fn stop_problem(id: &PathId, spec: &Spec, mark: &str) -> Problem {
+    let subject = Subject::new(if spec.is_pod() { "pod" } else { "app" }, id);
+    let Some(jobs) = api::job_stop::jobs(mark) else {
+        let cause = "it is stopped while its volume is moved or replaced";
+        let remedy = "if that `tepui volume` command was interrupted, repeat it";
+        return Problem::warning(ProblemKind::VolumeMoving, subject, cause, remedy);
+    };
+
+    let stack = spec.labels.get(model::services::STACK_LABEL).map_or("STACK", String::as_str);
+    let cause = format!("down: a deploy has stopped it for {}, which uses its volume", jobs.join(", "));
+    let remedy = format!("if that deploy was interrupted, repeat it, or run `tepui rollback -p {stack}`");
+    Problem::critical(ProblemKind::AppDown, subject, cause, remedy)
+}
+
 impl View {
     /// Counts the resident instances on lost agents, which aren't replaced.
     pub fn count_lost_residents(&self, id: &PathId, spec: &Spec) -> usize {
@@ -142,12 +157,10 @@ impl View {
             if self.is_held(id) {
                 continue;
             }
-            if goal.count.number() == Some(0) && goal.spec.labels.contains_key(STOPPED_FOR_VOLUME_LABEL) {
-                let subject = Subject::new(if goal.spec.is_pod() { "pod" } else { "app" }, id);
-                let cause = "it is stopped while its volume is moved or replaced";
-                let remedy = "if that `tepui volume` command was interrupted, repeat it";
-                problems
-                    .push(Problem::warning(ProblemKind::VolumeMoving, subject, cause, remedy).owned_by(id));
+            if goal.count.number() == Some(0)
+                && let Some(mark) = goal.spec.labels.get(STOPPED_FOR_VOLUME_LABEL)
+            {
+                problems.push(stop_problem(id, &goal.spec, mark).owned_by(id));
                 continue;
             }
 
