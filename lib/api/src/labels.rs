@@ -51,6 +51,9 @@ pub const FILLED_PATHS_LABEL: &str = "tepui.filled_paths";
 pub const FILL_TIME_LABEL: &str = "tepui.fill_time";
 /// When instances that exit are restarted: `always`, `on-failure` or `no`, optionally with `:ATTEMPTS`.
 pub const RESTART_LABEL: &str = "TEPUI_RESTART";
+/// Marks a Compose service that has no restart policy and serves nothing. If it exits by itself, it stays down, unless
+/// another app depends on it.
+pub const WORKER_LABEL: &str = "tepui.stack.worker";
 /// Counts the recreations of a Compose service without a change. As part of the definition they follow the order of
 /// dependencies, and an interrupted `apply` can't lose them.
 pub const GENERATION_LABEL: &str = "tepui.stack.generation";
