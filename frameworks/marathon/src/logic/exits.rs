@@ -4,13 +4,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::{InstanceId, Uuid, Version};
+use api::labels::WORKER_LABEL;
+use api::{InstanceId, PathId, Uuid, Version};
 use model::{Moment, TaskState};
 use serde::{Deserialize, Serialize};
 
 use super::Effect;
+use super::event::Status;
 use super::losses::counted_instances;
 use super::state::{InstanceState, State};
+
+/// The exit codes by which a shell or a runtime reports SIGABRT, SIGKILL, SIGSEGV and SIGTERM.
+const SIGNAL_CODES: [&str; 4] = ["134", "137", "139", "143"];
 
 /// The stored exits of the instances of an app's active goal.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -50,22 +55,39 @@ impl Exits {
     }
 }
 
+/// Whether a program has chosen to end. Mesos tells an exit code from a signal only in the message.
+fn is_voluntary(status: &Status) -> bool {
+    let rest = status.message.strip_prefix("Command exited with status ");
+    let code = rest.and_then(|rest| rest.split(|c: char| !c.is_ascii_digit()).next());
+    !status.is_oom_kill && !status.is_refused && code.is_some_and(|code| !SIGNAL_CODES.contains(&code))
+}
+
 impl State {
+    /// Whether another app of its group depends on an app. The definition doesn't say so, since a new dependent would then
+    /// restart it.
+    fn has_dependent(&self, id: &PathId) -> bool {
+        let Some(group) = id.parent() else { return false };
+        let mut goals = self.apps.range(group.below()).filter_map(|(_, app)| app.record.desired.as_ref());
+        goals.any(|goal| goal.spec.dependencies.contains(id))
+    }
+
     /// Applies the restart policy to a terminal status that ends an instance. Returns whether the instance is finished.
     pub(super) fn record_exit(
         &mut self,
         now: Moment,
         id: &InstanceId,
         instance: &InstanceState,
-        state: TaskState,
+        status: &Status,
         out: &mut Vec<Effect>,
     ) -> bool {
         let options = instance.spec.options();
         let record = &instance.record;
-        let has_succeeded = state == TaskState::Finished;
+        let has_succeeded = status.state == TaskState::Finished;
         // A kill, a lost agent and a failed launch don't count as exits of the program.
-        let has_exited = has_succeeded || (state == TaskState::Failed && record.started.is_some());
-        let is_done = has_succeeded && options.restart.is_success_final;
+        let has_exited = has_succeeded || (status.state == TaskState::Failed && record.started.is_some());
+        let is_worker = instance.spec.labels.contains_key(WORKER_LABEL);
+        let is_done = (has_succeeded && options.restart.is_success_final)
+            || (is_worker && is_voluntary(status) && !self.has_dependent(&id.app));
         let restarts_without_limit = !is_done && options.restart.max_attempts.is_none();
         if !has_exited || record.is_stopping() || restarts_without_limit {
             return false;

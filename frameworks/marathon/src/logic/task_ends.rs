@@ -39,7 +39,7 @@ impl State {
         // `is_final` means that the restart policy doesn't launch the instance again.
         let is_final = (have_all_ended || status.state != TaskState::Finished)
             && !status.is_interrupted
-            && self.record_exit(now, id, &instance, status.state, out);
+            && self.record_exit(now, id, &instance, status, out);
 
         if have_all_ended {
             self.instances.remove(id);

@@ -43,6 +43,60 @@ fn policies_limit_restarts_across_failovers() {
     }
 }
 
+type Edit = fn(&mut Status);
+
+/// A stack with a running worker, and `web` with these dependencies.
+fn with_worker(dependencies: &[&str]) -> Scheduler {
+    let mut scheduler = Scheduler::new();
+    let labels = json!({"TEPUI_RESTART": "on-failure", "tepui.stack.worker": "true"});
+    let apps = json!([
+        {"id": "worker", "cmd": "run 1", "labels": labels},
+        {"id": "web", "cmd": "run 1", "dependencies": dependencies},
+    ]);
+    scheduler.put_group(json!({"id": "/shop", "apps": apps})).unwrap();
+    scheduler.finish_deployment();
+    scheduler
+}
+
+fn is_worker_restarted(scheduler: &mut Scheduler, message: &str, edit: Edit) -> bool {
+    let mut status = scheduler.status(&scheduler.instances("/shop/worker")[0], Failed);
+    status.message = message.to_owned();
+    edit(&mut status);
+    scheduler.step(Event::Status(status));
+    scheduler.wait(5);
+    !scheduler.run_all().is_empty()
+}
+
+#[test]
+fn a_worker_that_fails_by_itself_stays_down_and_is_a_problem() {
+    for message in ["Command exited with status 1", "Command exited with status 255"] {
+        let mut scheduler = with_worker(&[]);
+        assert!(!is_worker_restarted(&mut scheduler, message, |_| {}), "{message}");
+
+        scheduler = scheduler.fail_over(Duration::from_secs(10));
+        assert!(scheduler.run_all().is_empty());
+        assert_eq!(scheduler.view().problems(scheduler.now)[0].kind.as_str(), "app_exited");
+    }
+}
+
+#[test]
+fn a_worker_restarts_if_it_is_ended_from_outside_or_is_needed() {
+    let exit = "Command exited with status 1";
+    let ends: [(&str, Edit); 6] = [
+        ("Command terminated with signal Killed", |_| {}),
+        ("Command exited with status 143", |_| {}),
+        ("Failed to launch container: no such file", |_| {}),
+        (exit, |status| status.is_oom_kill = true),
+        (exit, |status| status.is_interrupted = true),
+        (exit, |status| status.state = Gone),
+    ];
+    for (index, (message, edit)) in ends.into_iter().enumerate() {
+        assert!(is_worker_restarted(&mut with_worker(&[]), message, edit), "{index}");
+    }
+
+    assert!(is_worker_restarted(&mut with_worker(&["/shop/worker"]), exit, |_| {}));
+}
+
 #[test]
 fn a_reboot_is_not_an_exit_and_a_failed_app_is_a_problem_until_it_is_started() {
     let mut scheduler = running("no", 1);
