@@ -66,10 +66,13 @@ fn was_global(service: &Service<'_>) -> bool {
         .is_some_and(|app| [INSTANCES_LABEL, STOPPED_LABEL].iter().any(|key| app.label(key) == Some("all")))
 }
 
-/// The keys of `deploy` that mark a service as written for Swarm.
-pub(super) fn swarm_keys(service: &Node) -> impl Iterator<Item = &str> {
-    let keys = service.map("deploy").map(|(key, _)| key);
-    keys.filter(|key| !matches!(*key, "resources" | "labels" | "endpoint_mode") && !key.starts_with("x-"))
+/// Whether a service is written for Swarm: its `deploy` asks for something that Docker Compose ignores.
+pub(super) fn is_for_swarm(service: &Node) -> bool {
+    service.map("deploy").any(|(key, value)| match key {
+        "update_config" | "rollback_config" | "placement" => true,
+        "mode" => value.as_str() != Some("replicated"),
+        _ => false,
+    })
 }
 
 /// The constraints in Marathon's form.
@@ -168,5 +171,46 @@ pub(super) fn upgrade_strategy(stops_first: bool) -> UpgradeStrategy {
         minimum_health_capacity: if stops_first { 0.0.into() } else { 1.into() },
         maximum_over_capacity: if stops_first { 0.into() } else { 1.0.into() },
         unknown: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::replicas::KEPT_ROOT_LABEL;
+
+    use crate::translate::tests::{stack, web};
+
+    #[test]
+    fn only_keys_that_compose_ignores_make_a_check_kill_and_a_restart_lose_files() {
+        for (deploy, is_for_swarm) in [
+            ("resources: {limits: {memory: 1g}}, labels: [a=b], endpoint_mode: dnsrr", false),
+            ("mode: replicated, replicas: 2", false),
+            ("restart_policy: {condition: on-failure}", false),
+            ("update_config: {order: start-first}", true),
+            ("replicas: 2, placement: {max_replicas_per_node: 1}", true),
+            ("mode: global", true),
+        ] {
+            let stack = stack(&web(&format!("healthcheck: {{test: x}}, deploy: {{{deploy}}}")));
+            let definition = &stack.objects[0].definition;
+            let check = &definition.app().unwrap().health_checks.items()[0];
+            assert_eq!(check.max_failures != 0.into(), is_for_swarm, "{deploy}");
+            assert_eq!(definition.label(KEPT_ROOT_LABEL).is_none(), is_for_swarm, "{deploy}");
+        }
+    }
+
+    #[test]
+    fn a_job_keeps_no_root() {
+        let stack = stack(
+            "services: {seed: {image: app}, \
+             web: {image: app, depends_on: {seed: {condition: service_completed_successfully}}}}",
+        );
+        let job = &stack.objects.iter().find(|object| object.one_shot).unwrap().definition;
+        assert_eq!(job.label(KEPT_ROOT_LABEL), None);
+    }
+
+    #[test]
+    fn replicas_change_only_the_count() {
+        let definition = |keys: &str| stack(&web(keys)).objects.remove(0).definition;
+        assert_eq!(definition("deploy: {replicas: 2}"), definition("scale: 2"));
     }
 }

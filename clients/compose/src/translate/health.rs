@@ -5,7 +5,7 @@ use std::time::Duration;
 use api::definition::{CheckCommand, HealthCheck};
 use model::image_pull::ImageHealthcheck;
 
-use super::deploy::swarm_keys;
+use super::deploy::is_for_swarm;
 use super::service::{Service, texts};
 
 /// Docker: the default of `interval` and `timeout`.
@@ -99,7 +99,7 @@ pub(super) fn check(service: &Service<'_>) -> Option<HealthCheck> {
         _ => DEFAULT_RETRIES,
     };
     // Compose never kills an unhealthy container, but Swarm does.
-    let max_failures = if swarm_keys(service.node).next().is_some() { retries } else { 0 };
+    let max_failures = if is_for_swarm(service.node) { retries } else { 0 };
 
     Some(HealthCheck {
         protocol: "COMMAND".into(),

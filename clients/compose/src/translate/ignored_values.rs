@@ -1,6 +1,6 @@
 //! Reports the cases in which a supported key has no effect. The remarks in [`crate::schema`] name them.
 
-use super::deploy::swarm_keys;
+use super::deploy::is_for_swarm;
 use super::keys::has_template;
 use super::service::{Context, Service, quoted, scalar, texts};
 use crate::Node;
@@ -48,7 +48,7 @@ fn check_templates(service: &Service<'_>) {
     for value in node.map("environment").map(|(_, value)| value).filter(is_template) {
         service.warn(value, message);
         // Docker Compose passes them on unexpanded too.
-        if swarm_keys(node).next().is_some() {
+        if is_for_swarm(node) {
             let advice = "all replicas would get this same text; let the program use its host name instead";
             service.mark(value, message, Hazard::ignored("templates", advice));
         }

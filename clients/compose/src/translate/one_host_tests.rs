@@ -25,18 +25,6 @@ fn only_single_instances_that_leave_the_choice_to_us_get_the_home_agent() {
 }
 
 #[test]
-fn only_keys_of_swarm_make_a_health_check_kill() {
-    for (deploy, kills) in [
-        ("resources: {limits: {memory: 1g}}, labels: [a=b], endpoint_mode: dnsrr", false),
-        ("replicas: 1", true),
-    ] {
-        let stack = stack(&web(&format!("healthcheck: {{test: x}}, deploy: {{{deploy}}}")));
-        let app = stack.objects[0].definition.app().unwrap();
-        assert_eq!(app.health_checks.items()[0].max_failures != 0.into(), kills, "{deploy}");
-    }
-}
-
-#[test]
 fn writable_file_ties_only_the_services_that_share_a_database() {
     let shop = Shop::with(&[("app.conf", "1"), ("app.db", "1")]);
     let translate = |file: &str| {

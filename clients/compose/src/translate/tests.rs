@@ -127,7 +127,7 @@ fn only_swarm_services_are_killed_when_unhealthy() {
         [&check["intervalSeconds"], &check["timeoutSeconds"], &check["maxConsecutiveFailures"]],
         [2, 30, 0]
     );
-    let check = &app("healthcheck: {test: a || b, retries: 5}, deploy: {replicas: 1}")["healthChecks"][0];
+    let check = &app("healthcheck: {test: a || b, retries: 5}, deploy: {update_config: {}}")["healthChecks"][0];
     assert_eq!(check["command"], json!({"value": "a || b"}));
     assert_eq!(check["maxConsecutiveFailures"], 5);
     assert_eq!(app("healthcheck: {test: [NONE]}")["healthChecks"], json!([]));
