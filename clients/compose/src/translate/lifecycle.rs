@@ -9,13 +9,15 @@ use api::labels::RESTART_WINDOW_LABEL;
 use api::labels::STARTED_LABEL;
 use api::labels::UPDATE_ORDER_LABEL;
 use api::labels::UPDATE_PARALLELISM_LABEL;
+use api::labels::WORKER_LABEL;
 use api::labels::{START_FIRST, STOP_FIRST};
 
+use super::deploy::is_for_swarm;
 use super::health::seconds;
 use super::service::{Service, quoted};
 use crate::Node;
 
-/// Adds the labels. `must_stop_first`: an instance stops before its replacement starts, however many there are.
+/// Adds the labels to an app that has its ports and its health check. `must_stop_first`: an instance stops before its replacement starts, however many there are.
 pub(super) fn add_to(app: &mut AppDefinition, service: &Service<'_>, must_stop_first: bool) {
     add_update_config(app, service, must_stop_first);
     add_restart_policy(app, service);
@@ -57,11 +59,36 @@ fn add_restart_policy(app: &mut AppDefinition, service: &Service<'_>) {
         let duration = service.node.find(&["deploy", "restart_policy", key])?.duration()?;
         (!duration.is_zero()).then(|| seconds(duration))
     };
-    add_label(app, RESTART_LABEL, restart(service));
+    let policy = restart(service);
+    if policy.is_some() && is_worker(app, service) {
+        add_label(app, WORKER_LABEL, Some("true".to_owned()));
+    }
+    add_label(app, RESTART_LABEL, policy);
     add_label(app, RESTART_WINDOW_LABEL, positive_seconds("window").map(|window| window.to_string()));
     if let Some(delay) = positive_seconds("delay") {
         app.backoff = delay.into();
         app.max_launch_delay = delay.into();
+    }
+}
+
+/// Whether a service has no restart policy, and nothing shows that it is a server. Marathon knows its dependents.
+fn is_worker(app: &AppDefinition, service: &Service<'_>) -> bool {
+    let node = service.node;
+    let has_policy = node.get("restart").or(node.find(&["deploy", "restart_policy"])).is_some()
+        || app.labels.get().is_some_and(|labels| labels.contains_key(RESTART_LABEL))
+        || is_for_swarm(node);
+    // Routes have their ports in the app.
+    let is_server = ["ports", "expose"].iter().any(|key| !node.list(key).is_empty())
+        || !app.port_mappings().is_empty()
+        || !app.port_definitions.items().is_empty()
+        || !app.health_checks.items().is_empty();
+    if has_policy || is_server {
+        return false;
+    }
+
+    match service.context.options.images.get(service.name) {
+        Some(image) => image.ports.is_empty(),
+        None => service.deployed().is_some_and(|deployed| deployed.label(WORKER_LABEL).is_some()),
     }
 }
 
@@ -117,5 +144,73 @@ fn restart(service: &Service<'_>) -> Option<String> {
     match max_attempts {
         Some(max_attempts) if max_attempts > 0 => Some(format!("{condition}:{max_attempts}")),
         _ => Some(condition.to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use api::definition::Definition;
+    use model::image_pull::{ImageHealthcheck, ImageInfo};
+
+    use super::*;
+    use crate::translate::Options;
+    use crate::translate::tests::{Shop, web};
+
+    fn translate(keys: &str, image: Option<ImageInfo>, deployed: Option<Definition>) -> Definition {
+        let options = Options {
+            images: image.into_iter().map(|image| ("web".to_owned(), image)).collect(),
+            deployed: deployed.into_iter().map(|app| ("web".to_owned(), app)).collect(),
+            ..Options::default()
+        };
+        Shop::with(&[]).translate(&web(keys), &options).unwrap().objects.remove(0).definition
+    }
+
+    fn has_label(definition: &Definition) -> bool {
+        definition.label(WORKER_LABEL).is_some()
+    }
+
+    #[test]
+    fn a_worker_has_no_policy_port_route_or_check() {
+        let route = "labels: ['traefik.http.routers.a.rule=Host(`a`)']";
+        for (keys, expected) in [
+            ("init: true", true),
+            ("deploy: {replicas: 2}", true),
+            ("healthcheck: {disable: true}", true),
+            ("restart: on-failure", false),
+            ("deploy: {restart_policy: {delay: 1s}}", false),
+            ("deploy: {update_config: {parallelism: 2}}", false),
+            ("labels: [TEPUI_RESTART=always]", false),
+            ("ports: [80]", false),
+            ("expose: [80]", false),
+            ("healthcheck: {test: x}", false),
+            (route, false),
+            (&format!("{route}, network_mode: host"), false),
+        ] {
+            assert_eq!(has_label(&translate(keys, Some(ImageInfo::default()), None)), expected, "{keys}");
+        }
+    }
+
+    #[test]
+    fn expose_or_healthcheck_in_the_image_makes_a_server() {
+        let check = ImageHealthcheck { test: vec!["CMD".into(), "x".into()], ..ImageHealthcheck::default() };
+        for image in [
+            ImageInfo { ports: vec![5432], ..ImageInfo::default() },
+            ImageInfo { healthcheck: Some(check), ..ImageInfo::default() },
+        ] {
+            let server = translate("init: true", Some(image), None);
+            assert!(!has_label(&server));
+            assert_eq!(server.label(RESTART_LABEL), Some("on-failure"));
+        }
+    }
+
+    #[test]
+    fn an_unknown_image_changes_no_policy() {
+        for ports in [vec![], vec![80]] {
+            let deployed = translate("init: true", Some(ImageInfo { ports, ..ImageInfo::default() }), None);
+            assert_eq!(
+                has_label(&translate("init: true", None, Some(deployed.clone()))),
+                has_label(&deployed)
+            );
+        }
     }
 }

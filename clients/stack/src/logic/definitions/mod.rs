@@ -13,3 +13,4 @@ pub mod single_run;
 pub mod source_hashes;
 pub mod translation;
 pub mod unrecognized;
+pub mod workers;

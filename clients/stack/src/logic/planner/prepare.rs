@@ -32,7 +32,7 @@ use super::snapshot::{Key, Snapshot};
 use super::source::Source;
 use crate::logic::definitions::define::{Defined, define};
 use crate::logic::definitions::{
-    deployed, dockerenv, mount_diff, mount_points, privileges, restarts, retranslation, unrecognized,
+    deployed, dockerenv, mount_diff, mount_points, privileges, restarts, retranslation, unrecognized, workers,
 };
 use crate::logic::files::project_files::{self, Directory};
 use crate::logic::files::{in_place, outdated_secrets, secrets};
@@ -75,6 +75,7 @@ pub fn plan(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Fi
     plan.remarks.extend(in_place::describe_copies(facts, &plan, &options));
     volume_owners::spare_foreign(facts, &mut plan.removal, &plan.stack)?;
     note_unlimited(&plan, &options, &mut findings);
+    workers::note(&plan, &options, &mut findings);
     port_limits::note(&plan, snapshot, agents, &mut findings);
     succession::note_volumes(facts, &plan.stack, &mut findings)?;
     succession::check_mount_points(&plan, snapshot, &mut findings);

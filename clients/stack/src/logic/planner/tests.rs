@@ -200,6 +200,21 @@ fn unchanged_project_needs_one_translation_and_one_dry_run() {
 }
 
 #[test]
+fn a_deploy_names_its_new_workers_that_nobody_depends_on() {
+    let yaml =
+        "services: {db: {image: a}, mail: {image: a, depends_on: [db]}, web: {image: a, expose: [80]}}";
+    let named = |mut cluster: Cluster| -> Vec<String> {
+        let (_, findings) = cluster.plan(yaml, &Options::default()).unwrap();
+        let notes =
+            findings.notes.iter().filter_map(|note| note.message.strip_prefix("no restart policy for "));
+        notes.map(str::to_owned).collect()
+    };
+
+    assert_eq!(named(Cluster::new()), ["mail: each stays down once it exits; set restart"]);
+    assert!(named(Cluster::running(yaml)).is_empty());
+}
+
+#[test]
 fn ingress_stands_in_only_for_a_traefik_that_is_not_deployed() {
     let with = |keys: &str| format!("{}  proxy: {{image: 'traefik:3', {keys}}}", services(1));
     let yaml =
