@@ -1,6 +1,7 @@
 //! Reports the keys that have no effect or can't work, as [`crate::schema`] lists them.
 
 use super::ignored_values;
+use super::ports::HOST_BINDING;
 use super::resources::MAX_NAMED;
 use super::service::{Context, Service};
 use crate::schema::{ATTACHMENT, CONFIG, NETWORK, SECRET, SERVICE, VOLUME};
@@ -69,7 +70,12 @@ pub(super) fn check_network(service: &Service<'_>, key: &str) {
         Reporter::new(context, "service", service.name).check_below(&ATTACHMENT, &prefix, attachment);
     }
     if let Some(network) = context.project.networks.get(key).filter(|network| !network.flag("external")) {
-        Reporter::new(context, "network", key).check_below(&NETWORK, "", network);
+        // This is the one option that has an effect.
+        let mut ignored = network.clone();
+        if let Some(options) = ignored.entry_mut("driver_opts") {
+            options.remove(HOST_BINDING);
+        }
+        Reporter::new(context, "network", key).check_below(&NETWORK, "", &ignored);
         ignored_values::check_network(context, key, network);
     }
 }

@@ -7,6 +7,7 @@ use api::definition::{AppDefinition, Definition, Port, Scalars};
 use api::published::{self, INGRESS_ONLY_LABEL, PUBLISH_LABEL, Publication};
 
 use super::network::Network;
+use super::separation::gateway_network;
 use super::service::{Service, quoted, texts};
 use crate::{Location, Node};
 
@@ -16,6 +17,9 @@ const MAX_PORTS: usize = 1000;
 const DEFAULT_INGRESS_PORT: u16 = 80;
 /// The first port for entries that name an address and no port.
 const FIRST_ANY_PORT: u16 = 20_000;
+
+/// The option of a network with the address of the entries that name none.
+pub(super) const HOST_BINDING: &str = "com.docker.network.bridge.host_binding_ipv4";
 
 /// What a fixed port becomes.
 #[derive(Clone, Copy)]
@@ -63,6 +67,8 @@ impl Ports {
                 service.warn(list, "ports has no effect for a job");
             } else if matches!(network, Network::Host | Network::None) {
                 service.warn(list, "ports has no effect in this network_mode");
+            } else if service.node.map("networks").next().is_some() && gateway_network(service).is_none() {
+                service.note(list, "its ports are not published, since all its networks are internal");
             } else if list.items().len() > MAX_PORTS {
                 service.refuse(
                     list,
@@ -145,7 +151,7 @@ impl Ports {
         let host = published.is_none().then_some(first_port);
         self.merge(Mapping { container, host, published, protocol, at: port.at.clone() });
 
-        if published.is_some() && port.text("host_ip") == Some("::") {
+        if published.is_some() && host_ip(service, port) == Some("::") {
             return Some(format!(
                 "port {container} is published on all IPv4 addresses instead of [::], since only IPv4 is supported"
             ));
@@ -273,9 +279,17 @@ fn target(port: &Node) -> Option<u16> {
     u16::try_from(port.get("target")?.as_i64()?).ok()
 }
 
-/// The `host_ip` of an entry of `ports`; `None` for all addresses. The error is the warning that the port isn't published.
+/// The `host_ip` of an entry of `ports`, or else the default of the service's network.
+fn host_ip<'a>(service: &Service<'a>, port: &'a Node) -> Option<&'a str> {
+    port.text("host_ip").or_else(|| {
+        let network = service.context.project.networks.get(gateway_network(service)?);
+        network.filter(|network| !network.flag("external"))?.get("driver_opts")?.text(HOST_BINDING)
+    })
+}
+
+/// The address of an entry of `ports`; `None` for all addresses. The error is the warning that the port isn't published.
 fn host_address(service: &Service<'_>, port: &Node, form: Form) -> Result<Option<Ipv4Addr>, String> {
-    let text = port.text("host_ip").unwrap_or_default();
+    let text = host_ip(service, port).unwrap_or_default();
     if matches!(text, "" | "0.0.0.0" | "::") {
         return Ok(None);
     }
@@ -335,7 +349,46 @@ mod tests {
 
     use super::*;
     use crate::translate::Options;
-    use crate::translate::tests::{Shop, web};
+    use crate::translate::tests::{Shop, stack, web};
+
+    /// What `web` publishes, and the messages about it.
+    fn publications(keys: &str) -> (Vec<String>, Vec<String>) {
+        let networks = format!(
+            "networks: {{back: {{internal: true}}, front: ~, local: {{driver_opts: {{{HOST_BINDING}: 127.0.0.1}}}}}}"
+        );
+        let stack = stack(&(web(keys) + &networks));
+        let mappings = stack.objects[0].definition.port_mappings().iter();
+        let ports = mappings.map(|mapping| mapping.label(PUBLISH_LABEL).unwrap_or("route").to_owned());
+        let messages = stack.warnings.iter().chain(&stack.notes).map(|problem| problem.message.clone());
+        (ports.collect(), messages.collect())
+    }
+
+    #[test]
+    fn only_internal_networks_publish_no_port_but_keep_routes() {
+        let (ports, messages) = publications("ports: ['81:80'], networks: [back]");
+        assert!(ports.is_empty());
+        assert_eq!(
+            messages,
+            ["service web: its ports are not published, since all its networks are internal"]
+        );
+
+        assert_eq!(publications("ports: ['81:80'], networks: [back, front]").0, ["81"]);
+        assert_eq!(publications("ports: ['81:80'], network_mode: bridge").0, ["81"]);
+        let routed = "ports: ['81:80'], networks: [back], labels: ['traefik.http.routers.a.rule=Host(`a`)']";
+        assert_eq!(publications(routed).0, ["route"]);
+    }
+
+    #[test]
+    fn host_binding_is_the_address_of_entries_without_one() {
+        let (ports, messages) =
+            publications("ports: ['81:80', '0.0.0.0:82:80', '10.0.0.1:83:80'], networks: [back, local]");
+        assert_eq!(ports, ["127.0.0.1:81", "82", "10.0.0.1:83"]);
+        assert!(messages.is_empty(), "{messages:?}");
+
+        assert_eq!(publications("ports: ['81:80'], networks: [front, local]").0, ["81"]);
+        let preferred = "ports: ['81:80'], networks: {front: ~, local: {gw_priority: 1}}";
+        assert_eq!(publications(preferred).0, ["127.0.0.1:81"]);
+    }
 
     #[test]
     fn route_without_a_port_takes_the_images_unless_it_is_deployed_on_port_80() {

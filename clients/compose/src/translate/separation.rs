@@ -2,12 +2,14 @@
 //!
 //! They become a label only in `tepui apply`, since a stack that was deployed without it stays open.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use model::stack_networks::{MAX_NAME, StackNetworks};
 
 use super::definition::Workload;
 use super::service::{Context, Service};
+use crate::Node;
 use crate::stack::{Hazard, Object};
 
 /// The networks of the services on the stack's overlay network, by id. `objects` starts with those of the `workloads`.
@@ -35,6 +37,17 @@ fn read(service: &Service<'_>) -> Option<StackNetworks> {
             None
         }
     }
+}
+
+/// The key of the network through which Docker publishes a service's ports: of those that aren't internal, the one with
+/// the highest `gw_priority`, and then the first by name.
+pub(super) fn gateway_network<'a>(service: &Service<'a>) -> Option<&'a str> {
+    let context = service.context;
+    let networks = service.node.map("networks").map(|(key, attachment)| {
+        let priority = attachment.get("gw_priority").and_then(Node::as_i64).unwrap_or_default();
+        (Reverse(priority), docker_name(context, key), key)
+    });
+    networks.filter(|(_, name, _)| !is_internal(context, name)).min().map(|(_, _, key)| key)
 }
 
 /// Docker: keys with the same name are one network, and the default name is `PROJECT_KEY`.
