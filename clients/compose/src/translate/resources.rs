@@ -11,6 +11,8 @@ use crate::{Node, Problem};
 const DEFAULT_CPUS: f64 = 0.1;
 const NOMINAL_CPUS: f64 = NOMINAL_CPU_MILLI as f64 / 1000.0;
 const DEFAULT_MEGABYTES: f64 = 128.0;
+/// Docker: the lowest limit of memory, in bytes.
+const MIN_MEMORY_LIMIT: i64 = 6 << 20;
 /// Maximum number of services that the note about memory limits names.
 pub(super) const MAX_NAMED: usize = 5;
 
@@ -30,6 +32,8 @@ pub(super) struct Resources {
 
 impl Resources {
     pub fn read(service: &Service<'_>) -> Resources {
+        check_memory_limit(service);
+
         let node = service.node;
         let size = |path: &[&str]| node.find(path).and_then(megabytes).filter(|size| *size > 0.0);
         let cpus = amount(service, reserved_cpus(node), cpu_limit(node), default_cpus(service));
@@ -91,6 +95,17 @@ fn is_nominal(definition: &Definition) -> bool {
 fn default_cpus(service: &Service<'_>) -> f64 {
     let is_limited = cpu_limit(service.node).is_some() || service.context.options.limits_are_requests;
     if is_limited { DEFAULT_CPUS } else { NOMINAL_CPUS }
+}
+
+fn check_memory_limit(service: &Service<'_>) {
+    let node = service.node;
+    if let Some(limit) = node.find(&["deploy", "resources", "limits", "memory"]).or(node.get("mem_limit"))
+        && let Some(bytes @ 1..MIN_MEMORY_LIMIT) = limit.bytes()
+    {
+        let message =
+            format!("its memory limit of {bytes} bytes is below the minimum, 6m; give a unit, as in 64m");
+        service.refuse(limit, &message);
+    }
 }
 
 fn megabytes(size: &Node) -> Option<f64> {
@@ -177,6 +192,19 @@ pub(super) fn note(context: &Context<'_>, workloads: &[Workload<'_>]) -> Option<
 mod tests {
     use crate::translate::Options;
     use crate::translate::tests::{Shop, web};
+
+    #[test]
+    fn a_memory_limit_below_dockers_minimum_is_refused() {
+        for (keys, is_accepted) in [
+            ("mem_limit: 64", false),
+            ("deploy: {resources: {limits: {memory: 5m}}}", false),
+            ("mem_limit: 6m", true),
+            ("mem_limit: -1", true),
+        ] {
+            let result = Shop::with(&[]).translate(&web(keys), &Options::default());
+            assert_eq!(result.is_ok(), is_accepted, "{keys}");
+        }
+    }
 
     #[test]
     fn only_a_service_without_a_cpu_limit_has_a_nominal_request() {
