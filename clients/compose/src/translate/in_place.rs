@@ -37,10 +37,7 @@ pub(super) fn host_path(service: &Service<'_>, bind: &Bind<'_>) -> Option<PathBu
 
     // Docker: any other missing source becomes a directory of root. Agents do the same.
     let must_exist = bind.node.find(&["bind", "create_host_path"]).and_then(Node::as_bool) == Some(false);
-    if must_exist
-        && !service.context.options.is_for_removal
-        && bind.path.try_exists().is_ok_and(|exists| !exists)
-    {
+    if must_exist && bind.path.try_exists().is_ok_and(|exists| !exists) {
         service.refuse(bind.node, &format!("{} doesn't exist", quoted(&bind.host_path())));
     }
     Some(path)

@@ -75,7 +75,8 @@ pub struct Options {
     pub with_deployed_networks: BTreeSet<String>,
     /// The app or job of each service that is in the cluster already.
     pub deployed: std::collections::BTreeMap<String, api::definition::Definition>,
-    /// Whether only the names of objects and volumes are needed, so that the sources of mounts need not be readable.
+    /// Whether only the names of objects and volumes are needed, so that the sources of mounts need not be readable,
+    /// and nothing is refused.
     pub is_for_removal: bool,
     /// Whether published ports take any free host port.
     pub dynamic_ports: bool,
@@ -115,7 +116,7 @@ pub fn ids(stack: &str, service: &str) -> [String; 2] {
 /// Translates a project.
 ///
 /// # Errors
-/// All settings that can't work on a cluster, each with advice.
+/// All settings that can't work on a cluster, each with advice. There are none [for a removal](Options::is_for_removal).
 pub fn translate(project: &Project, options: &Options) -> Result<Stack, Problems> {
     let attempt = |is_literal: bool| {
         let context = Context::new(project, options);
@@ -124,7 +125,10 @@ pub fn translate(project: &Project, options: &Options) -> Result<Stack, Problems
     };
     attempt(options.mounts.is_literal).or_else(|Problems(errors)| {
         // Copying an absolute path, or sharing a volume, can fail where host paths and separate volumes work.
-        let mut stack = attempt(true)?;
+        let mut stack = match attempt(true) {
+            Err(_) if options.is_for_removal => return Ok(draft(project, options)),
+            result => result?,
+        };
         stack.notes.extend(errors.iter().map(explain_literal_mounts));
         Ok(stack)
     })

@@ -91,9 +91,7 @@ impl Builder<'_> {
         let text =
             definition.text("content").or(context.project.environment.get(variable).map(String::as_str));
         let Some(text) = text else {
-            if !context.options.is_for_removal {
-                context.refuse(definition, &format!("{key}: the variable {} is not set", quoted(variable)));
-            }
+            context.refuse(definition, &format!("{key}: the variable {} is not set", quoted(variable)));
             return;
         };
         let content = self.reader.accept(target, text.as_bytes().to_vec(), false);

@@ -127,10 +127,22 @@ fn only_swarm_services_are_killed_when_unhealthy() {
         [&check["intervalSeconds"], &check["timeoutSeconds"], &check["maxConsecutiveFailures"]],
         [2, 30, 0]
     );
-    let check = &app("healthcheck: {test: a || b, retries: 5}, deploy: {update_config: {}}")["healthChecks"][0];
+    let check =
+        &app("healthcheck: {test: a || b, retries: 5}, deploy: {update_config: {}}")["healthChecks"][0];
     assert_eq!(check["command"], json!({"value": "a || b"}));
     assert_eq!(check["maxConsecutiveFailures"], 5);
     assert_eq!(app("healthcheck: {test: [NONE]}")["healthChecks"], json!([]));
+}
+
+#[test]
+fn a_removal_gets_the_objects_and_volumes_of_a_refused_project() {
+    let yaml = web("use_api_socket: true, restart: sometimes, volumes: ['data:/data']");
+    assert!(Shop::with(&[]).translate(&yaml, &Options::default()).is_err());
+
+    let removal = Options { is_for_removal: true, ..Options::default() };
+    let stack = Shop::with(&[]).translate(&yaml, &removal).unwrap();
+    assert_eq!(Vec::from_iter(stack.objects.iter().map(|object| object.id.as_str())), ["/shop/web", "shop"]);
+    assert_eq!(Vec::from_iter(stack.volumes.keys()), ["/shop/data"]);
 }
 
 #[test]
