@@ -313,6 +313,9 @@ impl Loader<'_> {
             self.add_file(&mut model, path, documents, Scope { directory, variables: &variables });
         }
         settle("", &mut model);
+        if let Some(services) = model.entry_mut("services") {
+            services.for_children(&mut |service| normalize::add_build_context(service, directory));
+        }
 
         for (_, resource) in model.map("secrets").chain(model.map("configs")) {
             let variable = resource.text("environment").and_then(|name| variables.get_key_value(name));

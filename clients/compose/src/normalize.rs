@@ -127,11 +127,11 @@ fn add_defaults(service: &mut Node, directory: &Path) {
     if service.entry("network_mode").is_none() && service.map("networks").next().is_none() {
         service.or_insert("networks", Value::Null).or_insert("default", Value::Null);
     }
-    if let Some(build) = service.entry_mut("build").filter(|build| !build.is_null()) {
-        build.or_insert("context", directory.to_string_lossy().as_ref().into());
-        if build.get("dockerfile_inline").is_none() {
-            build.or_insert("dockerfile", "Dockerfile".into());
-        }
+    add_build_context(service, directory);
+    if let Some(build) = service.entry_mut("build").filter(|build| !build.is_null())
+        && build.get("dockerfile_inline").is_none()
+    {
+        build.or_insert("dockerfile", "Dockerfile".into());
     }
     if let Some(scale) = service.get("scale").cloned()
         && let Some(deploy) = service.entry_mut("deploy")
@@ -140,6 +140,13 @@ fn add_defaults(service: &mut Node, directory: &Path) {
     }
     if let Some(Node { value: Value::List(hosts), .. }) = service.entry_mut("extra_hosts") {
         hosts.sort_by(|a, b| a.as_str().cmp(&b.as_str()));
+    }
+}
+
+/// Gives a `build` without `context` the directory of the project that defines it.
+pub(crate) fn add_build_context(service: &mut Node, directory: &Path) {
+    if let Some(build) = service.entry_mut("build").filter(|build| !build.is_null()) {
+        build.or_insert("context", directory.to_string_lossy().as_ref().into());
     }
 }
 

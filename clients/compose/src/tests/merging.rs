@@ -45,6 +45,20 @@ fn an_included_project_has_its_own_directory_and_variables() {
 }
 
 #[test]
+fn a_build_without_context_has_the_directory_of_its_project() {
+    let included = "services: {api: {build: {args: [A=1]}}, cron: {extends: {file: ../lib/base.yaml, service: b}}}";
+    let over = "services: {api: {build: {target: x}}, web: {build: {target: x}}}";
+    let case = Case::new("include: [api/compose.yaml]\nservices: {web: {build: ./web}, \
+                          mail: {extends: {file: lib/base.yaml, service: b}}}")
+        .file("api/compose.yaml", included)
+        .file("lib/base.yaml", "services: {b: {build: {target: y}}}")
+        .file("compose.override.yaml", over);
+    for (service, context) in [("api", "/shop/api"), ("cron", "/shop/api"), ("web", "/shop/web"), ("mail", "/shop")] {
+        assert_eq!(case.at(&format!("/services/{service}/build/context")), context, "{service}");
+    }
+}
+
+#[test]
 fn profiles_select_services_and_their_resources() {
     let text = "services:
   a: {image: a, depends_on: {b: {condition: service_healthy, required: false}}}
