@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use crate::check::{Checker, Scope};
 use crate::files::{STDIN, clean, default_files};
 use crate::interpolate::{Variables, interpolate};
-use crate::merge::{merge, settle};
+use crate::merge::{add_included, merge, settle};
 use crate::node::Tag;
 use crate::problem::{MAX_DEPTH, Report, quote};
 use crate::source::Source;
@@ -37,7 +37,8 @@ pub struct Options {
     pub profiles: Vec<String>,
     /// Files with variables, instead of `.env`.
     pub env_files: Vec<PathBuf>,
-    /// Whether a service's `env_file` may be missing, because the command starts nothing from these files.
+    /// Whether the command starts nothing from these files. Then a service's `env_file` may be missing, and included
+    /// projects may define the same name differently.
     pub allows_missing_env_files: bool,
     /// The shell's variables.
     pub environment: BTreeMap<String, String>,
@@ -279,9 +280,13 @@ impl Loader<'_> {
                 self.source.report.recorder.scope = outer_scope;
                 self.source.report.recorder.origins = outer_origins;
 
-                match included {
-                    Some(included) => merge("", &mut merged, included),
-                    None => self.source.report.is_incomplete |= entry.tag != Tag::Reset,
+                let Some(included) = included else {
+                    self.source.report.is_incomplete |= entry.tag != Tag::Reset;
+                    continue;
+                };
+                let conflicts = add_included(&mut merged, included, entry);
+                if !self.source.options.allows_missing_env_files {
+                    conflicts.into_iter().for_each(|conflict| self.source.report.error(conflict));
                 }
             }
             merge("", &mut merged, document);

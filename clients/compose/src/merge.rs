@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::node::Tag;
-use crate::{Node, Value};
+use crate::project::RESOURCES;
+use crate::{Node, Problem, Value};
 
 /// Lists that are one value: they are replaced as a whole, and their items may repeat.
 fn is_command(key: &str) -> bool {
@@ -34,6 +35,38 @@ pub(crate) fn merge(key: &str, base: &mut Node, overlay: Node) {
         (Value::Map(_), Value::Null) => {}
         (_, value) => *base = Node::new(&overlay.at, value),
     }
+}
+
+/// Adds an included project to those that the same file has included before. Returns an error for each name that both
+/// define differently, whose first definition stays. `entry` is the item of `include`.
+pub(crate) fn add_included(earlier: &mut Node, mut included: Node, entry: &Node) -> Vec<Problem> {
+    let mut conflicts = Vec::new();
+    for section in RESOURCES.into_iter().chain(["services"]) {
+        let Some(Node { value: Value::Map(definitions), .. }) = included.entry_mut(section) else { continue };
+        definitions.retain(|name, second| {
+            let Some(first) = earlier.get(section).and_then(|known| known.entry(name)) else { return true };
+            // One project may only declare a resource that the other describes.
+            let is_compatible = section != "services"
+                && first.entries().all(|(key, value)| second.get(key).is_none_or(|other| other == value));
+            if !is_compatible && *first != *second {
+                conflicts.push(entry.at.problem(format!("{section}.{name}: {}", explain_conflict(first, second))));
+            }
+            is_compatible
+        });
+    }
+
+    merge("", earlier, included);
+    conflicts
+}
+
+fn explain_conflict(first: &Node, second: &Node) -> String {
+    if first.at == second.at {
+        return format!("{} is included twice, with other variables or overrides; include it once", first.at);
+    }
+    format!(
+        "{} and {} define it differently; rename one, or merge the files by listing both in one path",
+        first.at, second.at
+    )
 }
 
 /// Finishes merging: removes what was reset, and lets later items of a list replace earlier ones of the same identity.

@@ -59,6 +59,40 @@ fn a_build_without_context_has_the_directory_of_its_project() {
 }
 
 #[test]
+fn includes_that_define_a_name_differently_are_refused_unless_nothing_starts() {
+    let part = "services: {db: {image: $IMAGE}}\nsecrets: {s: {file: s}}";
+    let mut case = Case::new("include: [a/c.yaml, b/c.yaml]")
+        .file("a/c.yaml", part)
+        .file("a/.env", "IMAGE=a")
+        .file("b/c.yaml", part)
+        .file("b/.env", "IMAGE=b");
+    let errors = case.errors();
+    assert!(errors.contains("compose.yaml:1: services.db: a/c.yaml:1 and b/c.yaml:1 define it"), "{errors}");
+    assert!(errors.contains("secrets.s: a/c.yaml:2 and b/c.yaml:2"), "{errors}");
+
+    case.options.allows_missing_env_files = true;
+    assert_eq!(case.at("/services/db/image"), "a");
+
+    let undone = Case::new("include: [{path: [db.yaml, over.yaml]}, db.yaml]")
+        .file("db.yaml", "services: {db: {image: a}}")
+        .file("over.yaml", "services: {db: {image: b}}");
+    assert!(undone.errors().contains("db.yaml:1 is included twice"));
+}
+
+#[test]
+fn a_file_that_two_includes_share_counts_once() {
+    let part = |network: &str| format!("{{include: [db.yaml], networks: {{default: {network}}}}}");
+    let db = "services: {db: {image: a, deploy: {resources: {reservations: {devices: [{capabilities: [gpu]}]}}}}}";
+    let case = Case::new("include: [a.yaml, b.yaml]\nservices: {db: {image: b}}")
+        .file("a.yaml", part("~"))
+        .file("b.yaml", part("{name: proxy}"))
+        .file("db.yaml", db);
+    assert_eq!(case.at("/services/db/deploy/resources/reservations/devices").as_array().unwrap().len(), 1);
+    assert_eq!(case.at("/services/db/image"), "b");
+    assert_eq!(case.at("/networks/default/name"), "proxy");
+}
+
+#[test]
 fn profiles_select_services_and_their_resources() {
     let text = "services:
   a: {image: a, depends_on: {b: {condition: service_healthy, required: false}}}
