@@ -31,9 +31,21 @@ pub(crate) fn merge(key: &str, base: &mut Node, overlay: Node) {
                 }
             }
         }
+        (Value::List(pools), Value::List(additions)) if key == "config" => replace_pools(pools, additions),
         (Value::List(items), Value::List(additions)) if !is_command(key) => items.extend(additions),
         (Value::Map(_), Value::Null) => {}
         (_, value) => *base = Node::new(&overlay.at, value),
+    }
+}
+
+/// Compose: only the later `ipam.config` counts. A subnet that both lists have keeps its other keys.
+fn replace_pools(pools: &mut Vec<Node>, additions: Vec<Node>) {
+    let earlier = std::mem::take(pools);
+    for addition in additions {
+        let same_subnet = earlier.iter().find(|pool| pool.get("subnet") == addition.get("subnet"));
+        let mut pool = same_subnet.cloned().unwrap_or_default();
+        merge("", &mut pool, addition);
+        pools.push(pool);
     }
 }
 
@@ -49,7 +61,8 @@ pub(crate) fn add_included(earlier: &mut Node, mut included: Node, entry: &Node)
             let is_compatible = section != "services"
                 && first.entries().all(|(key, value)| second.get(key).is_none_or(|other| other == value));
             if !is_compatible && *first != *second {
-                conflicts.push(entry.at.problem(format!("{section}.{name}: {}", explain_conflict(first, second))));
+                conflicts
+                    .push(entry.at.problem(format!("{section}.{name}: {}", explain_conflict(first, second))));
             }
             is_compatible
         });
@@ -106,6 +119,7 @@ fn identity(key: &str, item: &Node) -> Option<String> {
         }
         "env_file" => field("path"),
         "config" => field("subnet"),
+        "tmpfs" => item.as_str()?.split(':').next().map(str::to_owned),
         _ => item.scalar(),
     }
 }

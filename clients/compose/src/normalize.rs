@@ -9,6 +9,7 @@ use crate::interpolate::Variables;
 use crate::node::Tag;
 use crate::problem::Report;
 use crate::project::{RESOURCES, references};
+use crate::short::complete_dependency;
 use crate::source::Source;
 use crate::traefik::is_traefik;
 use crate::{Location, Map, Node, OptionalEnvFile, Project, Value};
@@ -122,8 +123,12 @@ pub(crate) fn note_build_secrets(project: &Project, report: &mut Report) {
     }
 }
 
-/// Adds the default network, build context and Dockerfile, copies `scale` into an existing `deploy`, and sorts `extra_hosts`.
+/// Adds the defaults of dependencies, the network and the build, copies `scale` into an existing `deploy`, and sorts
+/// `extra_hosts`.
 fn add_defaults(service: &mut Node, directory: &Path) {
+    if let Some(Node { value: Value::Map(dependencies), .. }) = service.entry_mut("depends_on") {
+        dependencies.values_mut().filter(|node| node.tag != Tag::Invalid).for_each(complete_dependency);
+    }
     if service.entry("network_mode").is_none() && service.map("networks").next().is_none() {
         service.or_insert("networks", Value::Null).or_insert("default", Value::Null);
     }
@@ -176,8 +181,7 @@ fn add_dependencies(service: &mut Node) {
     }
     for Implied { at, service: name, restart } in implied {
         let mut dependency = Node::new(&at, Value::Null);
-        dependency.set("condition", "service_started".into());
-        dependency.set("required", Value::Bool(true));
+        complete_dependency(&mut dependency);
         dependency.set("restart", Value::Bool(restart));
         service.or_insert("depends_on", Value::Null).make_map().entry(name).or_insert(dependency);
     }

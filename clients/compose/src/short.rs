@@ -122,17 +122,21 @@ pub(crate) fn names(checker: &mut Checker<'_>, node: &mut Node) -> Result<(), Pr
     Ok(())
 }
 
-/// Turns a list of services into a mapping, and gives each dependency the defaults of `condition` and `required`.
+/// Turns a list of services into a mapping. A name alone stands for the defaults, which replace an earlier file's values.
 pub(crate) fn depends_on(checker: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem> {
     names(checker, node)?;
     node.for_children(&mut |dependency| {
-        let is_name_only = dependency.is_null() && dependency.tag == Tag::Merge;
-        if is_name_only || dependency.as_map().is_some() {
-            dependency.or_insert("condition", "service_started".into());
-            dependency.or_insert("required", Value::Bool(true));
+        if dependency.is_null() && dependency.tag == Tag::Merge {
+            complete_dependency(dependency);
         }
     });
     Ok(())
+}
+
+/// Adds the defaults of `condition` and `required`.
+pub(crate) fn complete_dependency(dependency: &mut Node) {
+    dependency.or_insert("condition", "service_started".into());
+    dependency.or_insert("required", Value::Bool(true));
 }
 
 /// Turns a list of `NAME=VALUE` or a mapping into a mapping of strings. `default` gives the value of a name alone.

@@ -93,6 +93,33 @@ fn a_file_that_two_includes_share_counts_once() {
 }
 
 #[test]
+fn an_override_replaces_subnets_and_a_tmpfs_of_the_same_path() {
+    let file = |tmpfs: &str, pools: &str| {
+        format!("services: {{a: {{image: a, tmpfs: {tmpfs}}}}}\nnetworks: {{default: {{ipam: {{config: {pools}}}}}}}")
+    };
+    let base = file("['/cache:size=1m', /tmp]", "[{subnet: 10.1.0.0/24, gateway: 10.1.0.9}]");
+    let case = Case::new(base).file("compose.override.yaml", file("'/cache:size=2m'", "[{subnet: 10.2.0.0/24}]"));
+    assert_eq!(case.at("/services/a/tmpfs"), json!(["/cache:size=2m", "/tmp"]));
+    assert_eq!(case.at("/networks/default/ipam/config"), json!([{"subnet": "10.2.0.0/24"}]));
+
+    let case = case.file("compose.override.yaml", file("[]", "[{subnet: 10.1.0.0/24, ip_range: 10.1.0.0/25}]"));
+    assert_eq!(case.at("/networks/default/ipam/config/0/gateway"), "10.1.0.9");
+}
+
+#[test]
+fn an_override_of_a_dependency_resets_its_other_keys_only_in_the_short_syntax() {
+    let base = "services: {a: {image: a, depends_on: {b: {condition: service_healthy, required: false}}}, b: {image: b}}";
+    for (over, expected) in [
+        ("{b: {restart: true}}", "{condition: service_healthy, required: false, restart: true}"),
+        ("[b]", "{condition: service_started, required: true}"),
+    ] {
+        let over = format!("services: {{a: {{depends_on: {over}}}}}");
+        let case = Case::new(base).file("compose.override.yaml", over);
+        assert_eq!(case.at("/services/a/depends_on/b"), yaml(expected));
+    }
+}
+
+#[test]
 fn profiles_select_services_and_their_resources() {
     let text = "services:
   a: {image: a, depends_on: {b: {condition: service_healthy, required: false}}}
