@@ -6,7 +6,7 @@ use crate::interpolate::Variables;
 use crate::node::Tag;
 use crate::problem::{Report, quote};
 use crate::shape::{Row, Shape, has_word};
-use crate::{Location, Map, Node, Problem, Value, files, pasted, units};
+use crate::{Location, Map, Node, Problem, Value, files, pasted, template, units};
 
 /// Limit of the names of services, networks, volumes, secrets and configs.
 const MAX_NAME_LENGTH: usize = 255;
@@ -32,10 +32,27 @@ impl Checker<'_> {
         if matches!(node.tag, Tag::Reset | Tag::Invalid) || self.report.is_stopped() {
             return;
         }
+        // A string with a variable can't be parsed, but it can become the item of a list, or a build's context.
+        let is_wrapped =
+            matches!(shape, Shape::OneOrList(_)) || self.keys.last().is_some_and(|key| key == "build");
+        if node.as_str().is_some() && self.is_unknown(node) && !is_wrapped {
+            return;
+        }
+
         if let Err(problem) = self.convert(node, shape) {
             self.error(&problem.at, &problem.message);
             node.clear(Tag::Invalid);
         }
+    }
+
+    /// Whether the files [keep their variables](crate::template).
+    pub fn keeps_variables(&self) -> bool {
+        self.report.placeholders.is_some()
+    }
+
+    /// Whether a value has a variable that was kept.
+    pub fn is_unknown(&self, node: &Node) -> bool {
+        self.keeps_variables() && template::has_variable(node)
     }
 
     pub fn error(&mut self, at: &Location, message: &str) {
@@ -74,7 +91,7 @@ impl Checker<'_> {
             }
             Shape::After(shape, rewrite) => {
                 self.convert(node, shape)?;
-                if node.entries().all(|(_, child)| child.tag != Tag::Invalid) {
+                if node.entries().all(|(_, child)| child.tag != Tag::Invalid) && !self.is_unknown(node) {
                     rewrite(self, node)?;
                 }
             }
@@ -216,7 +233,8 @@ impl Checker<'_> {
     fn named(&mut self, map: &mut Map, shape: &Shape) {
         for (name, node) in map {
             let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
-            if name.is_empty() || name.len() > MAX_NAME_LENGTH || !name.chars().all(is_allowed) {
+            let is_valid = name.chars().all(is_allowed) || (self.keeps_variables() && name.contains('$'));
+            if name.is_empty() || name.len() > MAX_NAME_LENGTH || !is_valid {
                 let rule =
                     format!("use up to {MAX_NAME_LENGTH} letters, digits, dots, dashes and underscores");
                 self.error(&node.at, &format!("invalid name {}: {rule}", quote(name)));

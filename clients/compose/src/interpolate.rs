@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::node::Tag;
 use crate::problem::{MAX_DEPTH, Report};
-use crate::{Location, Node, Value};
+use crate::{Location, Node, Value, template};
 
 /// Variables by name.
 pub(crate) type Variables = BTreeMap<String, String>;
@@ -12,6 +12,7 @@ pub(crate) type Variables = BTreeMap<String, String>;
 /// Substitutes the variables in all strings of a tree. Keys stay as they are.
 pub(crate) fn interpolate(node: &mut Node, variables: &Variables, report: &mut Report) {
     match &mut node.value {
+        Value::Text(text) if template::keep(text, report) => {}
         Value::Text(text) if text.contains('$') => match substitute(text, &node.at, &[variables], report) {
             Some(expanded) => *text = expanded,
             None => node.clear(Tag::Invalid),
@@ -150,7 +151,7 @@ impl Template<'_> {
 }
 
 /// Splits a variable's name off the front. The name is empty if the text doesn't begin with one.
-fn split_name(text: &str) -> (&str, &str) {
+pub(crate) fn split_name(text: &str) -> (&str, &str) {
     if text.starts_with(|c: char| c.is_ascii_digit()) {
         return ("", text);
     }
@@ -158,7 +159,7 @@ fn split_name(text: &str) -> (&str, &str) {
 }
 
 /// The brace that balances an opening one before the text, or else the last one.
-fn closing_brace(text: &str) -> Option<usize> {
+pub(crate) fn closing_brace(text: &str) -> Option<usize> {
     let mut depth = 1;
     let balanced = text.bytes().position(|byte| {
         depth += i32::from(byte == b'{') - i32::from(byte == b'}');

@@ -31,6 +31,7 @@ mod short_mounts;
 mod short_ports;
 mod source;
 pub mod stack;
+mod template;
 #[cfg(test)]
 mod tests;
 pub mod traefik;
@@ -48,5 +49,6 @@ pub use one_off::OneOff;
 pub use problem::{Location, Problem, Problems, first_few};
 pub use project::Project;
 pub use short::split_command;
+pub use template::Placeholder;
 pub use version_1::is_compose;
 pub use yaml::parse;

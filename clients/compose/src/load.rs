@@ -10,7 +10,9 @@ use crate::merge::{add_included, merge, settle};
 use crate::node::Tag;
 use crate::problem::{MAX_DEPTH, Report, quote};
 use crate::source::Source;
-use crate::{Location, Node, OneOff, Problems, Project, Value, extends, normalize, schema, validate};
+use crate::{
+    Location, Node, OneOff, Problems, Project, Value, extends, normalize, schema, template, validate,
+};
 
 /// Limit of included files. A file counts each time it is included.
 const MAX_INCLUDES: usize = 1000;
@@ -35,11 +37,15 @@ pub struct Options {
     pub name: Option<String>,
     /// The active profiles. If empty: `COMPOSE_PROFILES`.
     pub profiles: Vec<String>,
+    /// The services that the command names. Compose: that activates their profiles.
+    pub services: Vec<String>,
     /// Files with variables, instead of `.env`.
     pub env_files: Vec<PathBuf>,
     /// Whether the command starts nothing from these files. Then a service's `env_file` may be missing, and included
     /// projects may define the same name differently.
     pub allows_missing_env_files: bool,
+    /// Whether the files are only merged, for [`Project::to_template`]. The result can't be translated.
+    pub keeps_variables: bool,
     /// The shell's variables.
     pub environment: BTreeMap<String, String>,
 }
@@ -49,9 +55,14 @@ pub struct Options {
 /// # Errors
 /// All errors of its files, sorted by file and line.
 pub fn load(options: &Options) -> Result<Project, Problems> {
-    let source = Source { options, report: Report::default(), variable_files: Vec::new() };
+    let mut report = Report::default();
+    if options.keeps_variables {
+        report.placeholders = Some(BTreeMap::new());
+    }
+    let source = Source { options, report, variable_files: Vec::new() };
     let mut loader = Loader { source, chain: Vec::new(), includes: 0, inherited: Variables::new() };
     let mut project = loader.project().unwrap_or_default();
+    project.placeholders = loader.source.report.placeholders.take().unwrap_or_default();
     project.notes = loader.source.report.notes.iter().cloned().collect();
     project.hazards = std::mem::take(&mut loader.source.report.hazards);
     project.warnings = loader.source.report.finish()?;
@@ -146,7 +157,12 @@ impl Loader<'_> {
         }
 
         let mut project = Project { name, directory: directory.to_owned(), ..Project::default() };
-        self.fill_and_validate(&mut project, model, variables);
+        if options.keeps_variables {
+            template::fill(&mut project, model);
+            project.environment = variables;
+        } else {
+            self.fill_and_validate(&mut project, model, variables);
+        }
         project.inputs = std::mem::take(&mut self.source.report.recorder.inputs);
         Some(project)
     }
@@ -156,7 +172,9 @@ impl Loader<'_> {
         let options = self.source.options;
         let mut profiles: Vec<&str> = options.profiles.iter().map(String::as_str).collect();
         if profiles.is_empty() {
-            profiles = split(&variables, "COMPOSE_PROFILES", ",");
+            // Compose: without any profile, the one with the empty name is active.
+            let listed = variables.get("COMPOSE_PROFILES").map_or("", String::as_str);
+            profiles = listed.split(',').map(str::trim).collect();
         }
         normalize::fill(project, model, &profiles, &variables, &mut self.source);
         let recorder = &mut self.source.report.recorder;

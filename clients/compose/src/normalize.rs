@@ -27,12 +27,17 @@ pub(crate) fn fill(
     project.secret_files =
         secrets.chain(env_files.filter_map(|file| file.text("path"))).map(PathBuf::from).collect();
 
-    for (name, mut service) in model.take_map("services") {
-        let service_profiles = service.list("profiles");
-        let is_selected =
-            |profile: &Node| profile.as_str().is_some_and(|profile| profiles.contains(&profile));
-        if service_profiles.is_empty() || profiles.contains(&"*") || service_profiles.iter().any(is_selected)
-        {
+    let services = model.take_map("services");
+    project.profiles = services.values().flat_map(profiles_of).collect();
+    let mut active: BTreeSet<String> = profiles.iter().map(ToString::to_string).collect();
+    for service in source.options.services.iter().filter_map(|name| services.get(name)) {
+        if !is_enabled(service, &active) {
+            active.extend(profiles_of(service));
+        }
+    }
+
+    for (name, mut service) in services {
+        if is_enabled(&service, &active) {
             project.services.insert(name, service);
         } else {
             if is_traefik(&service) {
@@ -54,6 +59,16 @@ pub(crate) fn fill(
     model.or_insert("networks", Value::Null).or_insert("default", Value::Null);
     [project.networks, project.volumes, project.secrets, project.configs] =
         RESOURCES.map(|section| used_resources(project, section, model.take_map(section)));
+}
+
+pub(crate) fn profiles_of(service: &Node) -> impl Iterator<Item = String> {
+    service.list("profiles").iter().filter_map(Node::scalar)
+}
+
+fn is_enabled(service: &Node, active: &BTreeSet<String>) -> bool {
+    service.list("profiles").is_empty()
+        || active.contains("*")
+        || profiles_of(service).any(|profile| active.contains(&profile))
 }
 
 /// Replaces the files at `files_key` by their entries at `key`, where the existing entries win.
@@ -184,6 +199,15 @@ fn add_dependencies(service: &mut Node) {
         complete_dependency(&mut dependency);
         dependency.set("restart", Value::Bool(restart));
         service.or_insert("depends_on", Value::Null).make_map().entry(name).or_insert(dependency);
+    }
+}
+
+impl Project {
+    /// Drops the other services, and the resources that only they use.
+    pub fn retain_services(&mut self, names: &BTreeSet<String>) {
+        self.services.retain(|name, _| names.contains(name));
+        [self.networks, self.volumes, self.secrets, self.configs] =
+            self.resources().map(|(section, resources)| used_resources(self, section, resources.clone()));
     }
 }
 

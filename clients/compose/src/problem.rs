@@ -119,6 +119,8 @@ pub(crate) struct Report {
     /// The limit that was exceeded. Loading stops there, so other errors may be its consequences.
     exceeded: Option<Problem>,
     size: usize,
+    /// The variables that were left in the files; `None` if they are substituted.
+    pub placeholders: Option<BTreeMap<String, crate::Placeholder>>,
     /// Whether a file or service could not be loaded, so that references to it can't be checked.
     pub is_incomplete: bool,
 }

@@ -7,7 +7,7 @@ use serde_json::{Value as Json, json};
 
 use crate::short_mounts::RELATIVE;
 use crate::traefik::StandIn;
-use crate::{Inputs, Map, Node, Problem};
+use crate::{Inputs, Map, Node, Placeholder, Problem};
 
 /// The sections whose entries services refer to. A service has keys of the same names.
 pub(crate) const RESOURCES: [&str; 4] = ["networks", "volumes", "secrets", "configs"];
@@ -34,6 +34,10 @@ pub struct Project {
     pub disabled: BTreeSet<String>,
     /// Those of them that are a Traefik for which the ingress can stand in. They lack the variables of their env files.
     pub inactive_traefiks: Map,
+    /// The profiles of all services, active or not.
+    pub profiles: BTreeSet<String>,
+    /// With [`crate::Options::keeps_variables`], the variables that were left in the files, by name.
+    pub placeholders: BTreeMap<String, Placeholder>,
     /// The variables of the shell and of `.env`, from which secrets and configs can take their content.
     pub environment: BTreeMap<String, String>,
     /// The files of all secrets, and all env files.
@@ -55,10 +59,15 @@ pub struct Project {
 impl Project {
     /// The project as one Compose file, in which `$` is escaped as `$$`.
     pub fn to_json(&self) -> Json {
+        escape(self.to_file())
+    }
+
+    /// The project as one Compose file, with its strings as they are.
+    pub(crate) fn to_file(&self) -> Json {
         let mut file = json!({ "name": self.name, "services": {} });
         for (section, entries) in self.resources().into_iter().chain([("services", &self.services)]) {
             for (name, entry) in entries {
-                file[section][name] = escape(entry.to_json());
+                file[section][name] = entry.to_json();
             }
         }
         for name in self.services.keys() {

@@ -185,7 +185,7 @@ pub(crate) fn environment(checker: &mut Checker<'_>, node: &mut Node) -> Result<
 
     let entries = node.make_map().iter_mut();
     for (name, entry) in entries.filter(|(_, entry)| !matches!(entry.tag, Tag::Reset | Tag::Invalid)) {
-        if entry.is_null() && !checker.report.is_stopped() {
+        if entry.is_null() && !checker.report.is_stopped() && !checker.keeps_variables() {
             let value = checker.scope.variables.get(name).map(String::as_str);
             let keys = checker.keys.iter().chain([name]).cloned().collect();
             checker.report.at_keys(keys, |report| report.use_variable(&entry.at, name, value, None));

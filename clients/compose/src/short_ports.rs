@@ -20,6 +20,10 @@ fn parse_range(text: &str) -> Option<RangeInclusive<u16>> {
 pub(crate) fn expand(checker: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem> {
     let Value::List(items) = &mut node.value else { return Ok(()) };
     for item in std::mem::take(items) {
+        if checker.is_unknown(&item) {
+            items.push(item);
+            continue;
+        }
         match item.scalar().map(|text| expand_item(checker, &item, text.trim())) {
             None => items.push(item),
             Some(Ok(ports)) => items.extend(ports),

@@ -1,55 +1,168 @@
 //! `tepui compose config`: prints a project as it is loaded. It needs no cluster.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 
+use anyhow::Context as _;
 use clap::{Arg, ArgMatches, Command};
+use command_line::flags::all_values;
 use command_line::invocation::{CommandResult, failed, finish};
-use command_line::print::{self, visible};
+use command_line::print::{self, TextTable, visible};
 use compose::translate::{ids, stack_name};
-use compose::{Options, Project};
+use compose::{Node, Options, Project};
 use model::cluster_images::HOST;
-use serde_json::Value;
+use ring::digest::{SHA256, digest};
+use serde_json::{Value, json};
 use stack::logic::planner::findings::error_of;
+use stack::logic::planner::services::ServiceSelection;
 
-use super::{args, switch, warn};
+use super::{args, is_json, services_argument, switch, warn};
+
+/// A flag that prints a list instead of the project.
+struct Listing {
+    flag: &'static str,
+    help: &'static str,
+    lines: fn(&Project) -> Vec<String>,
+}
+
+const LISTINGS: [Listing; 7] = [
+    Listing {
+        flag: "services",
+        help: "Print only the names of the services",
+        lines: |project| project.services.keys().cloned().collect(),
+    },
+    Listing {
+        flag: "volumes",
+        help: "Print only the keys of the named volumes",
+        lines: |project| project.volumes.keys().cloned().collect(),
+    },
+    Listing {
+        flag: "networks",
+        help: "Print only the keys of the networks",
+        lines: |project| project.networks.keys().cloned().collect(),
+    },
+    Listing {
+        flag: "profiles",
+        help: "Print only the profiles, active or not",
+        lines: |project| project.profiles.iter().cloned().collect(),
+    },
+    Listing {
+        flag: "images",
+        help: "Print only the image of each service",
+        lines: |project| project.services.keys().map(|name| image(project, name)).collect(),
+    },
+    Listing { flag: "models", help: "Print only the models that the services name", lines: models },
+    Listing {
+        flag: "environment",
+        help: "Print only the variables of the shell and .env",
+        lines: |project| project.environment.iter().map(|(name, value)| format!("{name}={value}")).collect(),
+    },
+];
 
 pub(super) fn command() -> Command {
     let format = Arg::new("format").long("format").value_parser(["yaml", "json"]).default_value("yaml");
+    let output = Arg::new("output").long("output").short('o').value_name("PATH");
+    let hash = Arg::new("hash").long("hash").value_name("SERVICES");
     Command::new("config")
         .about("Validate a Compose project and print it with its variables substituted and its files merged")
         .args(args())
+        .arg(services_argument().help("Only these services and their dependencies"))
         .arg(format.value_name("FORMAT").help("Output format"))
+        .arg(output.help("Write to this file instead of standard output"))
         .arg(switch("quiet", "Only validate").short('q'))
-        .arg(switch("services", "Print only the names of the services"))
-        .arg(switch("volumes", "Print only the keys of the named volumes"))
-        .arg(switch("images", "Print only the image of each service"))
+        .arg(switch(
+            "no_interpolate",
+            "Only merge the files: keep their variables, env files and all profiles",
+        ))
+        .args(LISTINGS.iter().map(|listing| switch(listing.flag, listing.help)))
+        .arg(switch("variables", "Print only the variables that the files use, with their defaults"))
+        .arg(hash.help("Print only a hash of each of these services, separated by commas, or * for all"))
 }
 
 pub(super) fn run(matches: &ArgMatches, options: &Options) -> CommandResult {
-    let project = compose::load(options).map_err(error_of).map_err(failed)?;
+    let options = Options {
+        services: named_services(matches),
+        keeps_variables: matches.get_flag("no_interpolate") || matches.get_flag("variables"),
+        ..options.clone()
+    };
+    let mut project = compose::load(&options).map_err(error_of).map_err(failed)?;
     warn(&project.warnings);
     warn(&project.notes);
+
+    if !options.services.is_empty() {
+        let no_deps = matches.contains_id("hash");
+        let selection = ServiceSelection { named: options.services, no_deps, ..ServiceSelection::default() };
+        let names = selection.resolve(&project).map_err(failed)?.into_iter().map(str::to_owned).collect();
+        project.retain_services(&names);
+    }
     if matches.get_flag("quiet") {
         return Ok(ExitCode::SUCCESS);
     }
-    if matches.get_flag("services") {
-        return finish(project.services.keys().try_for_each(|name| print::line(&visible(name))));
+
+    let text = render(matches, &project);
+    let Some(path) = matches.get_one::<String>("output") else { return finish(print::text(&text)) };
+    std::fs::write(path, text)
+        .with_context(|| format!("failed to write {}", visible(path)))
+        .map_err(failed)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The services in the arguments and in `--hash`; none for all.
+fn named_services(matches: &ArgMatches) -> Vec<String> {
+    let mut names = all_values(matches, "service");
+    if let Some(hashed) = matches.get_one::<String>("hash").filter(|hashed| *hashed != "*") {
+        names.extend(hashed.split(',').map(str::to_owned));
     }
-    if matches.get_flag("volumes") {
-        return finish(project.volumes.keys().try_for_each(|key| print::line(&visible(key))));
+    names
+}
+
+fn render(matches: &ArgMatches, project: &Project) -> String {
+    let join = |lines: Vec<String>| -> String { lines.iter().map(|line| visible(line) + "\n").collect() };
+    if let Some(listing) = LISTINGS.iter().find(|listing| matches.get_flag(listing.flag)) {
+        return join((listing.lines)(project));
     }
-    if matches.get_flag("images") {
-        return finish(
-            project.services.keys().try_for_each(|name| print::line(&visible(&image(&project, name)))),
+    if matches.contains_id("hash") {
+        return join(
+            project.services.iter().map(|(name, service)| hash_line(project, name, service)).collect(),
         );
     }
+    if matches.get_flag("variables") {
+        return describe_variables(project, is_json(matches));
+    }
 
-    if matches.get_one::<String>("format").is_some_and(|format| format == "json") {
-        return finish(print::json(&project.to_json()));
+    let file = if matches.get_flag("no_interpolate") { project.to_template() } else { project.to_json() };
+    if is_json(matches) {
+        return format!("{file:#}\n");
     }
     let mut text = String::new();
-    write_yaml(&project.to_json(), "", &mut text);
-    finish(print::line(text.trim_start()))
+    write_yaml(&file, "", &mut text);
+    format!("{}\n", text.trim_start())
+}
+
+/// A service's name, and a hash that changes with each edit of it.
+fn hash_line(project: &Project, name: &str, service: &Node) -> String {
+    let source = project.source_of(service).to_string();
+    format!("{name} {}", hex::encode(digest(&SHA256, source.as_bytes())))
+}
+
+fn models(project: &Project) -> Vec<String> {
+    let mut names = BTreeSet::new();
+    for service in project.services.values() {
+        names.extend(service.list("models").iter().filter_map(Node::as_str));
+        names.extend(service.map("models").map(|(name, _)| name));
+    }
+    names.into_iter().map(str::to_owned).collect()
+}
+
+/// The table of `--variables`, with the headings and keys of Docker Compose.
+fn describe_variables(project: &Project, is_json: bool) -> String {
+    let mut table = TextTable::new(&["NAME", "REQUIRED", "DEFAULT VALUE", "ALTERNATE VALUE"]);
+    let mut object = json!({});
+    for (name, compose::Placeholder { is_required, default, alternate }) in &project.placeholders {
+        table.row([name.clone(), is_required.to_string(), default.clone(), alternate.clone()]);
+        object[name] = json!({"Name": name, "Required": is_required, "DefaultValue": default, "PresenceValue": alternate});
+    }
+    if is_json { format!("{object:#}\n") } else { table.text(usize::MAX) }
 }
 
 /// A service's `image`, or else the name of its build on the servers.

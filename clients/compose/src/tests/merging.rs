@@ -46,14 +46,19 @@ fn an_included_project_has_its_own_directory_and_variables() {
 
 #[test]
 fn a_build_without_context_has_the_directory_of_its_project() {
-    let included = "services: {api: {build: {args: [A=1]}}, cron: {extends: {file: ../lib/base.yaml, service: b}}}";
+    let included =
+        "services: {api: {build: {args: [A=1]}}, cron: {extends: {file: ../lib/base.yaml, service: b}}}";
     let over = "services: {api: {build: {target: x}}, web: {build: {target: x}}}";
-    let case = Case::new("include: [api/compose.yaml]\nservices: {web: {build: ./web}, \
-                          mail: {extends: {file: lib/base.yaml, service: b}}}")
-        .file("api/compose.yaml", included)
-        .file("lib/base.yaml", "services: {b: {build: {target: y}}}")
-        .file("compose.override.yaml", over);
-    for (service, context) in [("api", "/shop/api"), ("cron", "/shop/api"), ("web", "/shop/web"), ("mail", "/shop")] {
+    let case = Case::new(
+        "include: [api/compose.yaml]\nservices: {web: {build: ./web}, \
+                          mail: {extends: {file: lib/base.yaml, service: b}}}",
+    )
+    .file("api/compose.yaml", included)
+    .file("lib/base.yaml", "services: {b: {build: {target: y}}}")
+    .file("compose.override.yaml", over);
+    for (service, context) in
+        [("api", "/shop/api"), ("cron", "/shop/api"), ("web", "/shop/web"), ("mail", "/shop")]
+    {
         assert_eq!(case.at(&format!("/services/{service}/build/context")), context, "{service}");
     }
 }
@@ -82,7 +87,8 @@ fn includes_that_define_a_name_differently_are_refused_unless_nothing_starts() {
 #[test]
 fn a_file_that_two_includes_share_counts_once() {
     let part = |network: &str| format!("{{include: [db.yaml], networks: {{default: {network}}}}}");
-    let db = "services: {db: {image: a, deploy: {resources: {reservations: {devices: [{capabilities: [gpu]}]}}}}}";
+    let db =
+        "services: {db: {image: a, deploy: {resources: {reservations: {devices: [{capabilities: [gpu]}]}}}}}";
     let case = Case::new("include: [a.yaml, b.yaml]\nservices: {db: {image: b}}")
         .file("a.yaml", part("~"))
         .file("b.yaml", part("{name: proxy}"))
@@ -95,14 +101,18 @@ fn a_file_that_two_includes_share_counts_once() {
 #[test]
 fn an_override_replaces_subnets_and_a_tmpfs_of_the_same_path() {
     let file = |tmpfs: &str, pools: &str| {
-        format!("services: {{a: {{image: a, tmpfs: {tmpfs}}}}}\nnetworks: {{default: {{ipam: {{config: {pools}}}}}}}")
+        format!(
+            "services: {{a: {{image: a, tmpfs: {tmpfs}}}}}\nnetworks: {{default: {{ipam: {{config: {pools}}}}}}}"
+        )
     };
     let base = file("['/cache:size=1m', /tmp]", "[{subnet: 10.1.0.0/24, gateway: 10.1.0.9}]");
-    let case = Case::new(base).file("compose.override.yaml", file("'/cache:size=2m'", "[{subnet: 10.2.0.0/24}]"));
+    let case =
+        Case::new(base).file("compose.override.yaml", file("'/cache:size=2m'", "[{subnet: 10.2.0.0/24}]"));
     assert_eq!(case.at("/services/a/tmpfs"), json!(["/cache:size=2m", "/tmp"]));
     assert_eq!(case.at("/networks/default/ipam/config"), json!([{"subnet": "10.2.0.0/24"}]));
 
-    let case = case.file("compose.override.yaml", file("[]", "[{subnet: 10.1.0.0/24, ip_range: 10.1.0.0/25}]"));
+    let case =
+        case.file("compose.override.yaml", file("[]", "[{subnet: 10.1.0.0/24, ip_range: 10.1.0.0/25}]"));
     assert_eq!(case.at("/networks/default/ipam/config/0/gateway"), "10.1.0.9");
 }
 
@@ -117,6 +127,26 @@ fn an_override_of_a_dependency_resets_its_other_keys_only_in_the_short_syntax() 
         let case = Case::new(base).file("compose.override.yaml", over);
         assert_eq!(case.at("/services/a/depends_on/b"), yaml(expected));
     }
+}
+
+#[test]
+fn a_named_service_activates_its_profiles_and_the_empty_one_is_the_default() {
+    let text = "services:
+  a: {image: a, container_name: web, profiles: ['', prod]}
+  b: {image: b, container_name: web, profiles: [test]}
+  c: {image: c, profiles: [tools], depends_on: [d], volumes: ['data:/data']}
+  d: {image: d, profiles: [tools]}
+volumes: {data: }";
+    let mut case = Case::new(text);
+    assert_eq!(Vec::from_iter(case.load().unwrap().services.into_keys()), ["a"]);
+
+    case.options.services = vec!["c".to_owned()];
+    let mut project = case.variable("COMPOSE_PROFILES", "test").load().unwrap();
+    assert_eq!(Vec::from_iter(project.services.keys()), ["b", "c", "d"]);
+    assert_eq!(Vec::from_iter(&project.profiles), ["", "prod", "test", "tools"]);
+
+    project.retain_services(&["d".to_owned()].into());
+    assert_eq!((project.services.len(), project.volumes.len()), (1, 0));
 }
 
 #[test]

@@ -4,6 +4,7 @@ mod errors;
 mod keys;
 mod merging;
 mod syntax;
+mod template;
 
 use serde_json::Value as Json;
 
