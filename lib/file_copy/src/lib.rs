@@ -6,7 +6,8 @@
 //!
 //! ```text
 //! stream := entry end
-//! entry  := 'd' head entry* 'u'                     a directory, and up again
+//! entry  := 'o' uid:4 gid:4 entry                   with its owner, which only a container accepts
+//!         | 'd' head entry* 'u'                     a directory, and up again
 //!         | 'f' head (length:4 bytes)* 0:4          a file, in parts
 //!         | 'l' head length:2 target                a symbolic link
 //! head   := length:2 name mode:4 modified:8         numbers are big endian, times are seconds since 1970
@@ -27,7 +28,7 @@ mod receive;
 mod send;
 
 pub use receive::{receive, receive_content};
-pub use send::{send, send_content};
+pub use send::{send, send_content, send_with_owners};
 
 /// Name of the program that a request to join a container gives for a copy: the keeper then runs its own code
 /// instead of a program. The arguments are [`GET`], [`PUT`] or [`FILL`] and a path in the container.
@@ -42,6 +43,7 @@ pub const FILL: &str = "fill";
 const DIRECTORY: u8 = b'd';
 const FILE: u8 = b'f';
 const LINK: u8 = b'l';
+const OWNER: u8 = b'o';
 const UP: u8 = b'u';
 const END: u8 = b'e';
 
@@ -81,7 +83,7 @@ pub fn run(argv: &[String]) -> i32 {
         [_, verb, path] if verb == PUT || verb == FILL => standard(io::stdin()).and_then(|input| {
             let mut input = BufReader::with_capacity(MAX_PART, input);
             let scope = if verb == FILL { CopyScope::Content } else { CopyScope::Whole(None) };
-            receive(&mut input, Path::new(path), scope, &mut note)
+            receive::receive_with_owners(&mut input, Path::new(path), scope, &mut note)
         }),
         _ => Err(io::Error::other(format!("usage: {PROGRAM} {GET}|{PUT}|{FILL} PATH"))),
     };

@@ -9,10 +9,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use rustix::fs::{AtFlags, CWD, Mode, OFlags, mkdirat, openat, symlinkat, unlinkat};
+use rustix::fs::{
+    AtFlags, CWD, Gid, Mode, OFlags, Uid, chownat, fchown, mkdirat, openat, symlinkat, unlinkat,
+};
 use rustix::io::Errno;
+use rustix::process::geteuid;
 
-use super::{CopyScope, DIRECTORY, END, FILE, LINK, MAX_DEPTH, MAX_PART, UP, on};
+use super::{CopyScope, DIRECTORY, END, FILE, LINK, MAX_DEPTH, MAX_PART, OWNER, UP, on};
 
 const DIR_FLAGS: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 /// Longest name of a file, and longest target of a link, in bytes.
@@ -31,7 +34,21 @@ pub fn receive(
     scope: CopyScope<'_>,
     note: &mut dyn FnMut(&str),
 ) -> io::Result<()> {
-    let mut receiver = Receiver { from: input, note };
+    receive_tree(Receiver { from: input, note, accepts_owners: false }, path, scope)
+}
+
+/// Like [`receive`], and applies the owners in the stream. Docker: a container that doesn't run as root gets the files
+/// as its user.
+pub(crate) fn receive_with_owners(
+    input: &mut dyn Read,
+    path: &Path,
+    scope: CopyScope<'_>,
+    note: &mut dyn FnMut(&str),
+) -> io::Result<()> {
+    receive_tree(Receiver { from: input, note, accepts_owners: true }, path, scope)
+}
+
+fn receive_tree(mut receiver: Receiver<'_>, path: &Path, scope: CopyScope<'_>) -> io::Result<()> {
     let head = receiver.head()?;
     if matches!(scope, CopyScope::Whole(Some(name)) if name.as_bytes() != head.name) {
         return Err(damaged("its name is not the requested one"));
@@ -58,7 +75,7 @@ pub fn receive(
         if head.kind == UP {
             // The mode is set last, so that a read-only directory can be filled.
             if let Some((directory, Some(head))) = directories.pop() {
-                receiver.finish(&File::from(directory), &head);
+                receiver.finish(&File::from(directory), &head)?;
             }
             continue;
         }
@@ -96,7 +113,7 @@ fn destination<'a>(path: &'a Path, head: &'a Head) -> io::Result<(&'a Path, &'a 
 /// # Errors
 /// The stream holds a directory, is damaged or truncated; or `output` can't be written to.
 pub fn receive_content(input: &mut dyn Read, output: &mut dyn Write) -> io::Result<()> {
-    let mut receiver = Receiver { from: input, note: &mut |_: &str| {} };
+    let mut receiver = Receiver { from: input, note: &mut |_: &str| {}, accepts_owners: false };
     match receiver.head()?.kind {
         FILE => receiver.content(output)?,
         DIRECTORY => return Err(io::Error::other("only a file can be printed, and this is a directory")),
@@ -111,11 +128,13 @@ struct Head {
     name: Vec<u8>,
     mode: u32,
     modified: i64,
+    owner: Option<(Uid, Gid)>,
 }
 
 struct Receiver<'a> {
     from: &'a mut dyn Read,
     note: &'a mut dyn FnMut(&str),
+    accepts_owners: bool,
 }
 
 fn damaged(why: &str) -> io::Error {
@@ -161,9 +180,21 @@ impl Receiver<'_> {
 
     /// Reads the start of an entry, and checks that its name is a single path component. For `UP` only `kind` is set.
     fn head(&mut self) -> io::Result<Head> {
-        let kind = self.byte()?;
+        let mut kind = self.byte()?;
+        let mut owner = None;
+        if kind == OWNER && self.accepts_owners {
+            let ids = [u32::from_be_bytes(self.bytes()?), u32::from_be_bytes(self.bytes()?)];
+            if ids.contains(&u32::MAX) {
+                return Err(damaged("an owner is invalid"));
+            }
+            if geteuid().is_root() {
+                owner = Some((Uid::from_raw(ids[0]), Gid::from_raw(ids[1])));
+            }
+            kind = self.byte()?;
+        }
+
         if kind == UP {
-            return Ok(Head { kind, name: Vec::new(), mode: 0, modified: 0 });
+            return Ok(Head { kind, name: Vec::new(), mode: 0, modified: 0, owner });
         }
         if ![DIRECTORY, FILE, LINK].contains(&kind) {
             return Err(damaged("it has an entry of an unknown type"));
@@ -173,7 +204,7 @@ impl Receiver<'_> {
             return Err(damaged("a name points outside the destination"));
         }
         let (mode, modified) = (u32::from_be_bytes(self.bytes()?), i64::from_be_bytes(self.bytes()?));
-        Ok(Head { kind, name, mode, modified })
+        Ok(Head { kind, name, mode, modified, owner })
     }
 
     /// Creates one entry in `directory`. A file or link is read completely; a directory's content is left to the caller.
@@ -188,12 +219,14 @@ impl Receiver<'_> {
                 let make = || openat(directory, name, flags, Mode::RUSR | Mode::WUSR);
                 let file = File::from(replacing(directory, name, make)?);
                 self.content(&mut &file).map_err(|error| failed("write", name, error))?;
-                self.finish(&file, head);
-                Ok(())
+                self.finish(&file, head)
             }
             LINK => {
                 let target = self.text(MAX_TARGET)?;
-                replacing(directory, name, || symlinkat(target.as_slice(), directory, name))
+                replacing(directory, name, || symlinkat(target.as_slice(), directory, name))?;
+                let Some((uid, gid)) = head.owner else { return Ok(()) };
+                chownat(directory, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)
+                    .map_err(|errno| failed("set the owner of", name, errno))
             }
             _ => Err(damaged("it does not start with an entry")),
         }
@@ -220,8 +253,8 @@ impl Receiver<'_> {
         }
     }
 
-    /// Restores mode and time, without the set-uid and set-gid bits.
-    fn finish(&mut self, file: &File, head: &Head) {
+    /// Restores mode, time and owner, without the set-uid and set-gid bits.
+    fn finish(&mut self, file: &File, head: &Head) -> io::Result<()> {
         let since_epoch = Duration::from_secs(u64::try_from(head.modified).unwrap_or(0));
         let outcome = file
             .set_permissions(Permissions::from_mode(head.mode & 0o777))
@@ -230,6 +263,9 @@ impl Receiver<'_> {
             let name = String::from_utf8_lossy(&head.name).into_owned();
             (self.note)(&format!("failed to preserve the mode and mtime of {name}: {error}"));
         }
+
+        let Some((uid, gid)) = head.owner else { return Ok(()) };
+        fchown(file, Some(uid), Some(gid)).map_err(|errno| failed("set the owner of", &head.name, errno))
     }
 }
 

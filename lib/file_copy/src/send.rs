@@ -11,7 +11,7 @@ use std::time::SystemTime;
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, openat, readlinkat, statat};
 use rustix::io::Errno;
 
-use super::{DIRECTORY, END, FILE, LINK, MAX_DEPTH, MAX_PART, UP, on};
+use super::{DIRECTORY, END, FILE, LINK, MAX_DEPTH, MAX_PART, OWNER, UP, on};
 
 /// Doesn't block on a FIFO or a device.
 const READ: OFlags = OFlags::RDONLY.union(OFlags::NONBLOCK).union(OFlags::NOCTTY).union(OFlags::CLOEXEC);
@@ -19,12 +19,20 @@ const READ: OFlags = OFlags::RDONLY.union(OFlags::NONBLOCK).union(OFlags::NOCTTY
 /// Sends a file, or a directory with its content. Other kinds, such as sockets and devices, are left out, and `note` is
 /// called with a message.
 pub fn send(path: &Path, output: &mut dyn Write, note: &mut dyn FnMut(&str)) -> io::Result<()> {
+    send_tree(Sender { to: output, note, has_owners: false }, path)
+}
+
+/// Like [`send`], with the owner of each entry.
+pub fn send_with_owners(path: &Path, output: &mut dyn Write, note: &mut dyn FnMut(&str)) -> io::Result<()> {
+    send_tree(Sender { to: output, note, has_owners: true }, path)
+}
+
+fn send_tree(mut sender: Sender<'_>, path: &Path) -> io::Result<()> {
     let opened = openat(CWD, path, READ, Mode::empty()).map_err(|errno| on("open", path, &errno))?;
     // `..` and `/` have no name of their own.
     let file_name = path.file_name().map(|name| name.to_owned());
     let file_name = file_name.or_else(|| path.canonicalize().ok()?.file_name().map(|name| name.to_owned()));
     let name = file_name.map_or_else(|| b"root".to_vec(), OsStringExt::into_vec);
-    let mut sender = Sender { to: output, note };
     let file = File::from(opened);
     let stat = file.metadata().map_err(|error| on("read", path, &error))?;
     if stat.is_dir() {
@@ -39,7 +47,7 @@ pub fn send(path: &Path, output: &mut dyn Write, note: &mut dyn FnMut(&str)) -> 
 
 /// Sends all data of `input`, of unknown length, as a file of that name.
 pub fn send_content(input: &mut dyn Read, name: &str, output: &mut dyn Write) -> io::Result<()> {
-    let mut sender = Sender { to: output, note: &mut |_: &str| {} };
+    let mut sender = Sender { to: output, note: &mut |_: &str| {}, has_owners: false };
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     sender.head(FILE, name.as_bytes(), 0o644, i64::try_from(now.as_secs()).unwrap_or(0))?;
     sender.content(input, Path::new(name))?;
@@ -49,9 +57,19 @@ pub fn send_content(input: &mut dyn Read, name: &str, output: &mut dyn Write) ->
 struct Sender<'a> {
     to: &'a mut dyn Write,
     note: &'a mut dyn FnMut(&str),
+    has_owners: bool,
 }
 
 impl Sender<'_> {
+    fn owner(&mut self, uid: u32, gid: u32) -> io::Result<()> {
+        if !self.has_owners {
+            return Ok(());
+        }
+        self.to.write_all(&[OWNER])?;
+        self.to.write_all(&uid.to_be_bytes())?;
+        self.to.write_all(&gid.to_be_bytes())
+    }
+
     fn head(&mut self, kind: u8, name: &[u8], mode: u32, modified: i64) -> io::Result<()> {
         self.to.write_all(&[kind])?;
         self.text(name)?;
@@ -66,6 +84,7 @@ impl Sender<'_> {
     }
 
     fn file(&mut self, mut file: File, name: &[u8], stat: &Metadata, path: &Path) -> io::Result<()> {
+        self.owner(stat.uid(), stat.gid())?;
         self.head(FILE, name, stat.mode(), stat.mtime())?;
         self.content(&mut file, path)
     }
@@ -101,6 +120,7 @@ impl Sender<'_> {
                 path.display()
             )));
         }
+        self.owner(stat.uid(), stat.gid())?;
         self.head(DIRECTORY, name, stat.mode(), stat.mtime())?;
         for name in names(directory).map_err(|errno| on("list", path, &errno))? {
             path.push(OsStr::from_bytes(&name));
@@ -117,17 +137,18 @@ impl Sender<'_> {
         path: &mut PathBuf,
         depth: usize,
     ) -> io::Result<()> {
-        let kind = match statat(directory, name, AtFlags::SYMLINK_NOFOLLOW) {
-            Ok(stat) => FileType::from_raw_mode(stat.st_mode),
+        let stat = match statat(directory, name, AtFlags::SYMLINK_NOFOLLOW) {
+            Ok(stat) => stat,
             // It was removed meanwhile.
             Err(Errno::NOENT) => return Ok(()),
             Err(errno) => return Err(on("read", path, &errno)),
         };
 
-        match kind {
+        match FileType::from_raw_mode(stat.st_mode) {
             FileType::Symlink => {
                 let target =
                     readlinkat(directory, name, Vec::new()).map_err(|errno| on("read", path, &errno))?;
+                self.owner(stat.st_uid, stat.st_gid)?;
                 self.head(LINK, name, 0, 0)?;
                 self.text(target.as_bytes())
             }

@@ -43,6 +43,24 @@ fn tree(directory: &Path) -> Vec<String> {
 }
 
 #[test]
+fn only_the_side_of_the_container_accepts_owners() {
+    let dir = tempfile::tempdir().unwrap();
+    let from = dir.path().join("from");
+    fs::create_dir(&from).unwrap();
+    fs::write(from.join("file"), "content").unwrap();
+    symlink("file", from.join("link")).unwrap();
+    let mut stream = Vec::new();
+    send_with_owners(&from, &mut stream, &mut |text| panic!("{text}")).unwrap();
+
+    let to = dir.path().join("to");
+    assert!(received(&stream, &to).unwrap_err().contains("unknown type"));
+    let scope = CopyScope::Whole(None);
+    receive::receive_with_owners(&mut stream.as_slice(), &to, scope, &mut |text| panic!("{text}")).unwrap();
+
+    assert_eq!(tree(&to), tree(&from));
+}
+
+#[test]
 fn a_tree_with_unusual_names_is_copied() {
     let dir = tempfile::tempdir().unwrap();
     let (from, to) = (dir.path().join("from"), dir.path().join("to"));

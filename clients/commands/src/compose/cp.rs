@@ -10,14 +10,14 @@ use client::Task;
 use command_line::connection::with_master;
 use command_line::flags::Flags;
 use command_line::invocation::{CommandResult, usage};
-use command_line::print::visible;
+use command_line::print::{self, visible};
 use compose::Options;
 use model::replicas::ROOT_LABEL;
 use stack::progress::warn;
 
 use super::project::Scope;
-use super::redundant;
 use super::replica::{index_argument, select_all, select_one};
+use super::{redundant, switch};
 use crate::task::cp::{Endpoint, download, endpoint, upload};
 
 pub(super) use super::exec::FLAGS;
@@ -31,7 +31,9 @@ pub(super) fn describe(command: Command) -> Command {
              Example: tepui compose cp db:/tmp/dump.sql .",
         )
         .arg(index_argument())
+        .arg(switch("archive", "Keep the owners of files that go to a service that runs as root").short('a'))
         .args(redundant(["all"]))
+        .args(redundant(["follow_link"]).map(|follow| follow.short('L')))
         .arg(path("from").help("Source: a local path, or SERVICE:PATH"))
         .arg(path("to").help("Destination: an existing directory, or a new name; local, or SERVICE:PATH"))
 }
@@ -51,6 +53,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
             (Endpoint::Local(from), Endpoint::InTask { task, path }) => (task, path, from, true),
             _ => return Err(usage("exactly one of the source and the destination must be SERVICE:PATH")),
         };
+    let keeps_owners = matches.get_flag("archive");
     let scope = Scope::select(vec![service.clone()], options)?;
 
     with_master(flags, async |master| {
@@ -71,7 +74,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
 
         let replicas = select_all(&scope, &tasks, &service, matches)?;
         for task in &replicas {
-            Box::pin(upload(&master, &task.id, local.clone(), path.clone())).await?;
+            let copied = Box::pin(upload(&master, &task.id, local.clone(), path.clone(), keeps_owners)).await;
+            if copied.is_err() && keeps_owners {
+                print::note("tepui: --archive needs a container that this version of tepui has started");
+            }
+            copied?;
         }
         if replicas.iter().any(|task| is_lost_at_restart(task, Path::new(&path))) {
             warn(format_args!(

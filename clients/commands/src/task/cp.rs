@@ -101,7 +101,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             with_master(flags, async |master| download(&master, &task, path, to).await)?;
         }
         (Endpoint::Local(from), Endpoint::InTask { task, path }) => {
-            with_master(flags, async |master| Box::pin(upload(&master, &task, from, path)).await)?;
+            with_master(flags, async |master| Box::pin(upload(&master, &task, from, path, false)).await)?;
         }
         (Endpoint::Local(_), Endpoint::Local(_)) => {
             return Err(usage("either the source or the destination must be TASK:PATH"));
@@ -215,7 +215,13 @@ pub(crate) async fn download(master: &Master, target: &str, from: String, to: Pa
 }
 
 /// Copies the local path `from`, or standard input for `-`, to `to` in the task that `target` names.
-pub(crate) async fn upload(master: &Master, target: &str, from: PathBuf, to: String) -> anyhow::Result<()> {
+pub(crate) async fn upload(
+    master: &Master,
+    target: &str,
+    from: PathBuf,
+    to: String,
+    keeps_owners: bool,
+) -> anyhow::Result<()> {
     let task = find_running(master, target).await?;
     let verb = if file_copy::is_content(&from) { file_copy::FILL } else { file_copy::PUT };
     let mut process = CopyProcess::start(&task, verb, to).await?;
@@ -227,6 +233,8 @@ pub(crate) async fn upload(master: &Master, target: &str, from: PathBuf, to: Str
         let mut writer = BufWriter::with_capacity(16 << 10, PartWriter(sender));
         let copied = if from.as_os_str() == "-" {
             file_copy::send_content(&mut io::stdin(), "stdin", &mut writer)
+        } else if keeps_owners {
+            file_copy::send_with_owners(&from, &mut writer, &mut note)
         } else {
             file_copy::send(&from, &mut writer, &mut note)
         };
