@@ -17,6 +17,8 @@ pub struct BuildOptions {
     pub prebuilt: BTreeSet<String>,
     /// Whether services with both `build` and `image` return to their `image` if they run an earlier build.
     pub pulls: bool,
+    /// Whether a service is built only if it has no image yet, nor has another one with the same `build`.
+    pub reuses: bool,
     /// The prefix of built images, in place of the servers' registry.
     pub registry: Option<String>,
     /// Whether the servers keep images.

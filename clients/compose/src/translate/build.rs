@@ -39,18 +39,59 @@ fn is_built(context: &Context<'_>, name: &str, node: &Node) -> bool {
             || options.prebuilt.contains(name)
             || node.text("pull_policy") == Some("build")
             || pull_failure(context, node).is_some()
-            || options.made.contains_key(&repository(context, name)))
+            || options.made.contains_key(&repository(context, name))
+            || (!options.pulls && is_reused(context, name, node)))
 }
 
-/// The service whose `build` makes this one's image: itself, or another with the same `image`.
+/// Whether a service may run an existing image, instead of a new build.
+fn may_reuse(context: &Context<'_>, node: &Node) -> bool {
+    context.options.build.reuses && node.text("pull_policy") != Some("build")
+}
+
+/// Whether a service keeps the build that it last ran.
+fn is_reused(context: &Context<'_>, name: &str, node: &Node) -> bool {
+    may_reuse(context, node)
+        && !context.options.build.prebuilt.contains(name)
+        && last_image(context, name).is_some_and(|image| is_build_of(context, name, &image))
+}
+
+/// Whether an image is a result of a service's `build`. It may be in another registry than the next one.
+fn is_build_of(context: &Context<'_>, service: &str, image: &str) -> bool {
+    image.contains(&format!("/{}/{}@", context.stack, app_segment(service)))
+        || is_in(image, &repository(context, service))
+}
+
+fn image_name(node: &Node) -> Option<&str> {
+    named_image(node).map(without_default_tag)
+}
+
+/// The service whose `build` makes this one's image: itself, another with the same `image`, or a [`twin`].
 fn maker<'a>(context: &Context<'a>, name: &'a str, node: &'a Node) -> Option<(&'a str, &'a Node)> {
     if node.get("build").is_some() {
-        return Some((name, node));
+        return twin(context, name, node).or(Some((name, node)));
     }
-    let image_name = |node: &'a Node| named_image(node).map(without_default_tag);
     let image = image_name(node)?;
     let mut services = context.project.services.iter().map(|(name, node)| (name.as_str(), node));
-    services.find(|&(_, other)| other.get("build").is_some() && image_name(other) == Some(image))
+    let (name, node) =
+        services.find(|&(_, other)| other.get("build").is_some() && image_name(other) == Some(image))?;
+    maker(context, name, node)
+}
+
+/// For a service without an image to reuse, another that has one of the same `build`. A result of `compose build` is
+/// newer than a deployed image.
+fn twin<'a>(context: &Context<'a>, name: &str, node: &Node) -> Option<(&'a str, &'a Node)> {
+    let is_prebuilt = |name: &str| context.options.build.prebuilt.contains(name);
+    if !may_reuse(context, node) || is_prebuilt(name) || is_reused(context, name, node) {
+        return None;
+    }
+
+    let recipe = |node: &Node| ["build", "platform"].map(|key| node.get(key).map(Node::to_json));
+    let services = context.project.services.iter().map(|(name, node)| (name.as_str(), node));
+    services
+        .filter(|(_, other)| image_name(node).is_none_or(|image| image_name(other) == Some(image)))
+        .filter(|&(name, other)| is_built(context, name, other) && recipe(other) == recipe(node))
+        .filter(|&(name, other)| is_prebuilt(name) || is_reused(context, name, other))
+        .min_by_key(|&(name, _)| !is_prebuilt(name))
 }
 
 /// The image with which a service is deployed, or was until its deletion.
@@ -73,10 +114,8 @@ pub(super) fn image(service: &Service<'_>) -> String {
     let repository = repository(context, name);
     let mut last_images = [service.name, name].into_iter().filter_map(|name| last_image(context, name));
     if is_built(context, name, node) {
-        // The last build may be in another registry.
-        let path = format!("/{}/{}@", context.stack, app_segment(name));
         let just_built = context.options.build.made.get(&repository).cloned();
-        let deployed = last_images.find(|image| image.contains(&path) || is_in(image, &repository));
+        let deployed = last_images.find(|image| is_build_of(context, name, image));
         return just_built.or(deployed).unwrap_or_else(|| format!("{repository}:latest"));
     }
     if context.options.build.pulls {
@@ -98,7 +137,7 @@ pub(super) fn read_all(services: &Services<'_>) -> Vec<Build> {
     ordered.into_iter().filter_map(read).collect()
 }
 
-/// The build of a service; `None` if it has no `build`, or pulls its image instead.
+/// The build of a service; `None` if it has no `build`, or pulls or reuses an image instead.
 fn read(service: &Service<'_>) -> Option<Build> {
     let context = service.context;
     let node = service.node.get("build")?;
@@ -106,6 +145,10 @@ fn read(service: &Service<'_>) -> Option<Build> {
         if let Some(platform) = service.node.get("platform") {
             service.note(platform, ignored_values::PLATFORM);
         }
+        return None;
+    }
+
+    if is_reused(context, service.name, service.node) {
         return None;
     }
 
@@ -252,5 +295,46 @@ fn add_secret(service: &Service<'_>, item: &Node, inputs: &mut BuildInputs) {
             item,
             &format!("the build secret {key} needs file or environment, since builds run on this machine"),
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use api::definition::Definition;
+    use serde_json::json;
+
+    use crate::translate::Options;
+    use crate::translate::tests::Shop;
+
+    #[test]
+    fn a_run_builds_only_what_has_no_image() {
+        let yaml = "services: {a: {build: .}, b: {build: .}, c: {build: {target: tools}}}";
+        let shop = Shop::with(&[]);
+        // The ends of the services' images, and the services that get the result of a build.
+        let outcome = |yaml: &str, options: &Options| {
+            let stack = shop.translate(yaml, options).unwrap();
+            let images =
+                stack.objects[..3].iter().map(|object| object.definition.image().rsplit('/').next().unwrap());
+            let built = stack.builds.iter().flat_map(|build| &build.users).map(String::as_str);
+            [Vec::from_iter(images).join(" "), Vec::from_iter(built).join(" ")]
+        };
+        let mut options = Options::default();
+        options.build.reuses = true;
+        assert_eq!(outcome(yaml, &options), ["a:latest b:latest c:latest", "a b c"]);
+
+        let deployed = json!({"container": {"docker": {"image": "tepui.internal/shop/a@sha256:1"}}});
+        options.deployed.insert("a".to_owned(), Definition::of_app(&deployed));
+        assert_eq!(outcome(yaml, &options), ["a@sha256:1 a@sha256:1 c:latest", "c"]);
+        let same_name = yaml.replace("build: .", "build: ., image: app");
+        assert_eq!(outcome(&same_name, &options), ["a@sha256:1 a@sha256:1 c:latest", "c"]);
+        let always = yaml.replace("build: .", "build: ., pull_policy: build");
+        assert_eq!(outcome(&always, &options)[1], "a b c");
+
+        options.build.prebuilt.insert("a".to_owned());
+        options
+            .build
+            .made
+            .insert("tepui.internal/shop/a".to_owned(), "tepui.internal/shop/a@sha256:2".to_owned());
+        assert_eq!(outcome(yaml, &options), ["a@sha256:2 a@sha256:2 c:latest", "a b c"]);
     }
 }

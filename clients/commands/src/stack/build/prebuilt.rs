@@ -95,7 +95,8 @@ pub(crate) async fn undeployed(
     let selected = options.selection.resolve(project)?;
     let mut results = load(project);
     results.retain(|service, result| {
-        selected.contains(service.as_str())
+        // A one-off container may run the image of another service.
+        (options.is_one_off || selected.contains(service.as_str()))
             && project
                 .services
                 .get(service)

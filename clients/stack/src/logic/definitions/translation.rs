@@ -46,6 +46,7 @@ pub fn options(facts: &Facts, options: &Options, agents: &[AgentState]) -> Step<
             builds_all: options.building.is_wanted == Some(true),
             prebuilt: options.building.prebuilt.keys().cloned().collect(),
             pulls: options.pull,
+            reuses: options.is_one_off && options.building.is_wanted != Some(true),
             registry: options.settings.build_registry.clone(),
             has_cluster_registry: facts.has_registry,
             kept: options.settings.images.clone(),

@@ -104,7 +104,7 @@ pub fn takes_prebuilt(options: &Options, service: &Node, has_arguments: bool) ->
         Some(true) => false,
         // Compose: `up --no-build` runs the last build. Its `run` has no such flag, and here that means the deployed code.
         Some(false) => !options.is_one_off,
-        None => is_pullable || has_arguments,
+        None => is_pullable || has_arguments || options.is_one_off,
     }
 }
 
@@ -301,6 +301,7 @@ mod tests {
         for (is_wanted, pull, is_one_off, expected) in [
             (None, false, false, [false, true, false]),
             (None, true, false, [false; 3]),
+            (None, false, true, [true; 3]),
             (Some(true), false, false, [false; 3]),
             (Some(false), false, false, [true; 3]),
             (Some(false), true, false, [true, false, true]),
