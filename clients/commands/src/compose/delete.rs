@@ -10,24 +10,27 @@ use command_line::print::{self, visible};
 use compose::Options;
 
 use super::project::Scope;
-use super::{ps, services_argument, switch, with_clients};
+use super::{ps, redundant, services_argument, switch, with_clients};
 use crate::stack::delete::{self, Request};
 use crate::stack::interaction;
 
 pub(super) use super::down::FLAGS;
 
 pub(super) fn describe(command: Command) -> Command {
-    command.about("Remove the services that are stopped or have finished; also `rm`").args([
-        switch("force", "Don't ask").short('f'),
-        switch("stop", "Also stop and remove those that run").short('s'),
-        switch("volumes", "No effect: anonymous volumes always go to the trash, and named ones stay")
-            .short('v'),
-        services_argument(),
-    ])
+    command
+        .about("Remove the services that are stopped or have finished; also `rm`")
+        .args([
+            switch("force", "Don't ask").short('f'),
+            switch("stop", "Also stop and remove those that run").short('s'),
+            switch("volumes", "No effect: anonymous volumes always go to the trash, and named ones stay")
+                .short('v'),
+            services_argument(),
+        ])
+        .args(redundant(["all"]).map(|all| all.short('a')))
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> CommandResult {
-    let scope = Scope::read(matches, options)?;
+    let scope = Scope::read(matches, options)?.only_active();
     let spares_running = !matches.get_flag("stop");
 
     let services = with_clients(flags, async |clients| {
@@ -37,10 +40,6 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         let mut services: BTreeSet<String> = rows.iter().map(|row| row.service.clone()).collect();
         for row in rows.iter().filter(|row| spares_running && row.state != "exited") {
             services.remove(&row.service);
-        }
-        // Compose: orphans and the services of inactive profiles stay.
-        if scope.has_files() && scope.selected.is_empty() {
-            services.retain(|name| scope.counts.contains_key(name));
         }
 
         let services = Vec::from_iter(services);

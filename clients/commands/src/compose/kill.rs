@@ -18,7 +18,7 @@ use stack::{Clients, MAX_PARALLEL};
 use super::project::Scope;
 use super::replica::replicas;
 use super::services::{self, Change, Services};
-use super::{services_argument, with_clients};
+use super::{services_argument, switch, with_clients};
 use crate::task::find_launched;
 use crate::task::kill::{FATAL_SIGNALS, send_signal, signal};
 
@@ -32,12 +32,20 @@ pub(super) fn describe(command: Command) -> Command {
             "After KILL or TERM, a service stays stopped until `tepui compose start` or `up`.\n\n\
              Example: tepui compose kill -s HUP proxy",
         )
+        .arg(switch(
+            "remove_orphans",
+            "Also kill services that are in an inactive profile, or not in the files",
+        ))
         .args([signal.help("Name or number of the signal"), services_argument()])
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> CommandResult {
     let signal = signal(matches.get_one::<String>("signal").map_or("", String::as_str))?;
-    let scope = Scope::read(matches, options)?;
+    let mut scope = Scope::read(matches, options)?;
+    if !matches.get_flag("remove_orphans") {
+        scope = scope.only_active();
+    }
+
     if FATAL_SIGNALS.contains(&signal) {
         return services::run(flags, &scope, Change::Kill(signal));
     }

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use stack::logic::planner::findings::error_of;
 use stack::read::siblings;
 
-use crate::stack::{origin, outdated_files};
+use crate::stack::{files, origin, outdated_files};
 
 /// A stack, and the services of it that a command is about.
 #[derive(Clone, Debug, Default)]
@@ -27,6 +27,8 @@ pub(crate) struct Scope {
     pub stack: String,
     /// Empty for all.
     pub selected: Vec<String>,
+    /// What the command touches, if that differs from `selected`.
+    affected: Option<BTreeSet<String>>,
     /// The names of the known services, by their ids as apps and as jobs.
     names: BTreeMap<String, String>,
     /// The `depends_on` of each service. Apps record only their dependencies on other apps.
@@ -47,10 +49,12 @@ impl Scope {
         Scope { stack: stack_name(name), ..Scope::default() }
     }
 
-    /// Records the name of each service under both its app id and its job name.
+    /// Records the name of each service under its app id, and its job name with and without the team's prefix.
     fn add<'a>(&mut self, services: impl IntoIterator<Item = &'a String>) {
+        let team = self.stack.split('/').next().unwrap_or_default();
         for name in services {
-            self.names.extend(ids(&self.stack, name).map(|id| (id, name.clone())));
+            let [app, job] = ids(&self.stack, name);
+            self.names.extend([app, format!("{team}.{job}"), job].map(|id| (id, name.clone())));
         }
     }
 
@@ -101,11 +105,94 @@ impl Scope {
             scope.add(&selected);
             return Ok(Scope { selected, ..scope });
         }
+        Scope::load(selected, options)
+    }
+
+    /// Like [`Scope::select`], but always reads the files.
+    pub(super) fn load(selected: Vec<String>, options: &Options) -> Result<Scope, CommandError> {
         let options = Options { allows_missing_env_files: true, ..options.clone() };
         let mut project = compose::load(&options).map_err(error_of).map_err(failed)?;
         compose::traefik::stand_in(&mut project);
         let scope = Scope::of_project(&project, selected)?;
         Ok(Scope { project: Some(Arc::new(project)), ..scope })
+    }
+
+    /// Compose: without names, a command spares orphans and the services of inactive profiles.
+    pub(super) fn only_active(mut self) -> Scope {
+        if let Some(project) = &self.project
+            && self.selected.is_empty()
+        {
+            // A Traefik service may still run from the time before the ingress stood in for it.
+            let stand_in = project.stand_in.iter().map(|stand_in| &stand_in.service);
+            self.affected = Some(project.services.keys().chain(stand_in).cloned().collect());
+        }
+        self
+    }
+
+    /// Adds the services that the named ones depend on.
+    pub(super) fn with_dependencies(self, options: &Options) -> Result<Scope, CommandError> {
+        self.follow(options, |project, service| {
+            let dependencies =
+                project.services.get(service).into_iter().flat_map(|node| node.map("depends_on"));
+            dependencies.map(|(name, _)| name.to_owned()).collect()
+        })
+    }
+
+    /// Adds the services that depend on the named ones with `restart: true`.
+    pub(super) fn with_bound_dependents(self, options: &Options) -> Result<Scope, CommandError> {
+        self.follow(options, |project, service| {
+            let is_bound =
+                |node: &Node| node.find(&["depends_on", service]).is_some_and(|on| on.flag("restart"));
+            project.services.iter().filter(|(_, node)| is_bound(node)).map(|(name, _)| name.clone()).collect()
+        })
+    }
+
+    /// Adds the `neighbours` of the named services, and theirs. Compose: naming a service activates its profiles.
+    fn follow(
+        mut self,
+        options: &Options,
+        neighbours: fn(&compose::Project, &str) -> Vec<String>,
+    ) -> Result<Scope, CommandError> {
+        let Some(mut project) = self.project.clone() else { return Ok(self) };
+        if self.selected.is_empty() {
+            return Ok(self);
+        }
+        if self.selected.iter().any(|name| project.disabled.contains(name)) {
+            let options = Options { allows_missing_env_files: true, ..options.clone() };
+            project = Arc::new(files::read_project(options, &self.selected)?);
+            self = Scope::of_project(&project, self.selected)?;
+        }
+
+        let mut affected = BTreeSet::new();
+        let mut unvisited = self.selected.clone();
+        while let Some(service) = unvisited.pop() {
+            if affected.insert(service.clone()) {
+                unvisited.extend(neighbours(&project, &service));
+            }
+        }
+        Ok(Scope { affected: Some(affected), project: Some(project), ..self })
+    }
+
+    /// Leaves out some services of the project.
+    pub(super) fn without(mut self, services: &[String]) -> Scope {
+        if !services.is_empty() {
+            let kept = self.names.values().filter(|name| self.has(name) && !services.contains(name));
+            self.affected = Some(kept.cloned().collect());
+        }
+        self
+    }
+
+    /// The named services with those that they bring along. Empty without names.
+    pub(super) fn named_and_implied(&self) -> Vec<String> {
+        match &self.affected {
+            Some(affected) if !self.selected.is_empty() => affected.iter().cloned().collect(),
+            _ => self.selected.clone(),
+        }
+    }
+
+    /// Whether the command line names the service with this app id or job name.
+    pub(super) fn is_named(&self, id: &str) -> bool {
+        self.selected.contains(&self.name_of(id))
     }
 
     /// Warns about the selected services whose last active task in `tasks` has older files than the project.
@@ -200,9 +287,12 @@ impl Scope {
         })
     }
 
-    /// Whether the service is selected. An empty selection means all.
+    /// Whether the command is about this service.
     pub(super) fn has(&self, service: &str) -> bool {
-        self.selected.is_empty() || self.selected.iter().any(|name| name == service)
+        match &self.affected {
+            Some(affected) => affected.contains(service),
+            None => self.selected.is_empty() || self.selected.iter().any(|name| name == service),
+        }
     }
 
     /// The tasks of each selected service, in the given order.
@@ -256,6 +346,67 @@ mod tests {
     use client::view;
 
     use super::*;
+
+    fn shop() -> Options {
+        let bound = |name: &str| json!({name: {"condition": "service_started", "restart": true}});
+        let file = json!({"services": {
+            "broker": {"image": "a"},
+            "worker": {"image": "a", "depends_on": bound("broker")},
+            "mailer": {"image": "a", "depends_on": bound("worker")},
+            "web": {"image": "a", "depends_on": ["broker"]},
+            "proxy": {"image": "a", "depends_on": bound("web"), "profiles": ["https"]},
+        }});
+        Options {
+            directory: "/nonexistent/shop".into(),
+            files: vec!["-".into()],
+            stdin: Some(file.to_string().into_bytes()),
+            ..Options::default()
+        }
+    }
+
+    fn select(names: &str, options: &Options) -> Scope {
+        Scope::select(names.split_whitespace().map(str::to_owned).collect(), options).unwrap().only_active()
+    }
+
+    fn affected(scope: &Scope) -> String {
+        let deployed = ["broker", "mailer", "orphan", "proxy", "web", "worker"];
+        Vec::from_iter(deployed.into_iter().filter(|name| scope.has(name))).join(" ")
+    }
+
+    #[test]
+    fn inactive_services_are_touched_only_by_name() {
+        let with_profile = Options { profiles: vec!["https".to_owned()], ..shop() };
+
+        assert_eq!(affected(&select("", &shop())), "broker mailer web worker");
+        assert_eq!(affected(&select("", &with_profile)), "broker mailer proxy web worker");
+        assert_eq!(affected(&select("proxy", &shop())), "proxy");
+        assert_eq!(affected(&select("", &shop()).without(&["web".to_owned()])), "broker mailer worker");
+    }
+
+    #[test]
+    fn a_stack_without_files_is_touched_as_a_whole() {
+        let options = Options { name: Some("shop".to_owned()), ..Options::default() };
+
+        assert_eq!(affected(&select("", &options)), "broker mailer orphan proxy web worker");
+    }
+
+    #[test]
+    fn a_restart_reaches_the_active_dependents_that_ask_for_it() {
+        for (named, expected) in
+            [("broker", "broker mailer worker"), ("web", "web"), ("web proxy", "proxy web")]
+        {
+            let scope = select(named, &shop()).with_bound_dependents(&shop()).unwrap();
+            assert_eq!(affected(&scope), expected);
+        }
+    }
+
+    #[test]
+    fn dependencies_are_brought_along_but_not_named() {
+        let scope = select("proxy", &shop()).with_dependencies(&shop()).unwrap();
+
+        assert_eq!(affected(&scope), "broker proxy web");
+        assert!(scope.is_named("/shop/proxy") && !scope.is_named("/shop/web"));
+    }
 
     #[test]
     fn replaced_traefik_is_refused_only_by_name() {

@@ -182,7 +182,7 @@ pub(super) async fn change(
 
         let definitions = match kind {
             Change::Restart(files) if scope.has_files() => {
-                Box::pin(edited_files::store(clients, files, &scope.selected)).await?
+                Box::pin(edited_files::store(clients, files, &scope.named_and_implied())).await?
             }
             _ => BTreeMap::new(),
         };
@@ -317,7 +317,7 @@ async fn stop(clients: &Clients, scope: &Scope, services: &Services) -> anyhow::
 /// The change that gives an app that was scaled to 0 the count in the files, or else one instance if it is named.
 fn scale_up(scope: &Scope, app: &App) -> Option<Value> {
     let count = scope.counts.get(&scope.name_of(&app.id)).filter(|count| **count != 0).cloned();
-    let count = count.or_else(|| (!scope.selected.is_empty()).then(|| json!(1)))?;
+    let count = count.or_else(|| scope.is_named(&app.id).then(|| json!(1)))?;
     Some(scale_change(app, count, None))
 }
 
@@ -353,7 +353,7 @@ fn launch_of(scope: &Scope, app: &App, edited: Option<&BTreeMap<String, Value>>)
         return needs_restart.then_some(Launch::Restart);
     }
     // A restart scales an app up from 0 only if its service is named.
-    let may_scale_up = !restarts || !scope.selected.is_empty();
+    let may_scale_up = !restarts || scope.is_named(&app.id);
     if may_scale_up && let Some(change) = scale_up(scope, app) {
         return Some(Launch::Change(change));
     }
@@ -581,16 +581,14 @@ async fn start(
     let outcome = Box::pin(check_outcome(clients, scope, services, &launched)).await;
     launched.errors.extend(outcome.err());
     fail_with(launched.errors)?;
-    if !scope.selected.is_empty() {
-        for job in &jobs {
-            let name = JobName::new(job_name(job)).map_err(anyhow::Error::msg)?;
-            let service = scope.name_of(name.as_str());
-            if Definition::of_job(job).is_scheduled_service() {
-                let typed = if scope.has_files() { &service } else { name.as_str() };
-                print::note(format_args!("{service}: to run it now, use `tepui job run {typed}`"));
-            } else {
-                run_once(&clients.chronos, &name, &service, true).await?;
-            }
+    for job in jobs.iter().filter(|job| scope.is_named(job_name(job))) {
+        let name = JobName::new(job_name(job)).map_err(anyhow::Error::msg)?;
+        let service = scope.name_of(name.as_str());
+        if Definition::of_job(job).is_scheduled_service() {
+            let typed = if scope.has_files() { &service } else { name.as_str() };
+            print::note(format_args!("{service}: to run it now, use `tepui job run {typed}`"));
+        } else {
+            run_once(&clients.chronos, &name, &service, true).await?;
         }
     }
     Ok(())

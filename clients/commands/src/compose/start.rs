@@ -12,9 +12,10 @@ use super::services_argument;
 pub(super) use super::services::FLAGS;
 
 pub(super) fn describe(command: Command) -> Command {
-    command.about("Start stopped services").arg(services_argument())
+    command.about("Start stopped services, and those that they depend on").arg(services_argument())
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> CommandResult {
-    services::run(flags, &Scope::read(matches, options)?, Change::Start)
+    let scope = Scope::read(matches, options)?.only_active().with_dependencies(options)?;
+    services::run(flags, &scope, Change::Start)
 }

@@ -19,5 +19,5 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> CommandResult {
-    services::run(flags, &Scope::read(matches, options)?, Change::Stop)
+    services::run(flags, &Scope::read(matches, options)?.only_active(), Change::Stop)
 }

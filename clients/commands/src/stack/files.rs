@@ -81,6 +81,17 @@ pub(crate) fn read(mut options: compose::Options, services: &[String]) -> Result
     Ok(Source::Native(Box::new(definitions)))
 }
 
+/// Like [`read`], for a command that takes only a Compose project.
+pub(crate) fn read_project(
+    options: compose::Options,
+    services: &[String],
+) -> Result<compose::Project, CommandError> {
+    match read(options, services)? {
+        Source::Compose(project) => Ok(*project),
+        _ => Err(usage("the files are not a Compose project")),
+    }
+}
+
 /// The errors that were found in the files, if there are any, in place of an error about the cluster.
 pub(crate) fn prefer_own_errors(source: &Source, error: CommandError) -> CommandError {
     match source {

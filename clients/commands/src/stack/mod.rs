@@ -10,7 +10,7 @@ mod checkout;
 pub mod delete;
 pub mod diff;
 pub(crate) mod edited_files;
-mod files;
+pub(crate) mod files;
 pub(crate) mod interaction;
 pub(crate) mod one_off;
 pub(crate) mod origin;
