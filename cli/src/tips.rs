@@ -104,25 +104,28 @@ const EQUIVALENTS: &[(&str, &str)] = &[
     ("agents add", "`tepui token create agent` prints the command to run on the new host"),
     ("agents show", "`tepui agents list --json`"),
     ("compose attach", "`tepui attach SERVICE`, or `tepui compose logs -f SERVICE`"),
-    ("compose commit", "`tepui compose cp SERVICE:PATH PATH` fetches files for a Dockerfile"),
+    ("compose bridge", "tepui runs Compose files as they are; `tepui diff` shows what they become"),
+    (
+        "compose commit",
+        "agents make no images; `tepui compose cp SERVICE:PATH PATH` fetches files for a Dockerfile",
+    ),
     ("compose convert", "`tepui compose config`"),
     (
         "compose create",
         "`tepui compose up -d` creates and starts services, `tepui compose pull` only fetches images",
     ),
-    ("compose events", "`tepui app explain SERVICE` says what happened"),
     ("compose export", "`tepui compose cp SERVICE:PATH PATH`, or `tepui volume export`"),
-    ("compose images", "`tepui compose ps` lists the images"),
-    ("compose pause", "`tepui compose stop`"),
-    ("compose publish", "`tepui compose build --push` pushes the images"),
-    ("compose push", "`tepui compose build --push`"),
-    ("compose scale", "`tepui compose up -d --scale SERVICE=NUMBER`"),
-    ("compose unpause", "`tepui compose start`"),
+    ("compose pause", NO_PAUSE),
+    ("compose publish", "tepui reads no projects from registries; `tepui compose push` pushes the images"),
+    ("compose unpause", NO_PAUSE),
     ("compose volumes", "`tepui volume list`"),
     ("compose watch", REBUILD),
 ];
 
-const REBUILD: &str = "`tepui compose up -d --build` after each edit";
+const REBUILD: &str =
+    "each change would be a deploy to the cluster; run `tepui compose up -d --build` after an edit";
+const NO_PAUSE: &str = "the cluster would go on sending requests to a frozen service, and count it as failed; use `stop`, or \
+                        `tepui volume backup` for a consistent copy";
 
 /// The tip for an argument that belongs to another command, or that lacks its flag.
 fn misplaced(command_path: &str, argument: &str) -> Option<&'static str> {
@@ -137,10 +140,18 @@ fn misplaced(command_path: &str, argument: &str) -> Option<&'static str> {
             Some("`tepui compose down SERVICE` moves its anonymous volumes to the trash")
         }
         ("compose up", "-w" | "--watch") => Some(REBUILD),
-        ("compose cp", "-a" | "--archive") => {
-            Some("`tepui compose exec SERVICE chown` sets the owner after a copy")
+        ("compose exec", "--privileged") => Some(
+            "a command has the privileges of its container; `tepui compose run --cap_add` starts another one",
+        ),
+        ("compose build", "--provenance" | "--sbom") => {
+            Some("an attestation differs in each build, so every `up` would restart the service")
         }
-        ("compose cp", "-L" | "--follow_link") => Some("links are copied as links; name the link's target"),
+        ("compose build", "--check" | "--print") => {
+            Some("tepui doesn't build with Bake; `tepui compose config` checks and prints the project")
+        }
+        (_, "--dry_run") if command_path.starts_with("compose") => {
+            Some("only `tepui compose up --dry_run` has a dry run, with the flag after `up`")
+        }
         (
             _,
             "-f" | "--file" | "-p" | "--project_name" | "--project_directory" | "--profile" | "--env_file",
@@ -271,6 +282,7 @@ mod tests {
             ("zzzzzz", ""),
             ("compose up -d -V", "`tepui compose down SERVICE` moves its anonymous volumes to the trash"),
             ("compose -f a.yaml up --watch", REBUILD),
+            ("compose pause web", NO_PAUSE),
             ("server --chronos.slak_url=x", "a similar flag exists: '--chronos.slack_url'"),
             ("apply shop", "give a file or directory with -f"),
         ] {

@@ -1,9 +1,12 @@
 //! Parses `.env` files and those of `env_file` and `label_file`. Messages never repeat a value, which may be a secret.
 
+use std::collections::BTreeMap;
+use std::path::Path;
+
 use crate::interpolate::{Variables, lookup, substitute};
 use crate::node::NODE_SIZE;
 use crate::problem::Report;
-use crate::{Location, Map, Node, Value, files};
+use crate::{Location, Map, Node, Options, Problems, Value, files};
 
 /// The variables of one or more env files. Later ones replace earlier ones, and can refer to them.
 #[derive(Default)]
@@ -19,6 +22,19 @@ pub(crate) struct EnvFile<'a> {
     pub bytes: &'a [u8],
     /// `format: raw`: quotes and `$` have no meaning.
     pub is_raw: bool,
+}
+
+impl Options {
+    /// The variables of an env file that is not a part of the project.
+    pub fn read_env_file(&self, path: &Path) -> Result<BTreeMap<String, String>, Problems> {
+        let bytes = files::read(path)?;
+        let file = EnvFile { at: Location::file(&path.to_string_lossy()), bytes: &bytes, is_raw: false };
+        let mut report = Report::default();
+        let mut env_files = EnvFiles::default();
+        env_files.add(&file, &[&self.environment], &mut report);
+        report.finish()?;
+        Ok(env_files.values)
+    }
 }
 
 impl EnvFiles {

@@ -6,8 +6,10 @@ mod cp;
 mod delete;
 mod down;
 mod earlier_logs;
+mod events;
 mod exec;
 mod history;
+mod images;
 mod kill;
 mod list;
 pub(crate) mod logs;
@@ -17,15 +19,18 @@ pub(crate) mod project;
 mod ps;
 mod pull;
 mod pull_agents;
+mod push;
 mod replica;
 mod restart;
 mod rollback;
 mod run;
+mod scale;
 mod services;
 mod start;
 mod start_order;
 mod stats;
 mod stop;
+mod template;
 mod top;
 mod up;
 mod version;
@@ -60,7 +65,7 @@ macro_rules! verbs {
 
 const VERBS: &[Verb] = verbs![
     up, down, ps, logs, exec, run, restart, stop, start, kill, delete, wait, cp, top, stats, port, pull,
-    build, list, history, rollback
+    build, push, scale, images, events, list, history, rollback
 ];
 
 /// A flag without a value that only the command line sets.
@@ -71,6 +76,12 @@ fn switch(name: &'static str, help: &'static str) -> Arg {
 /// Flags of Docker Compose that ask for what happens anyway.
 fn redundant<const N: usize>(names: [&'static str; N]) -> [Arg; N] {
     names.map(|name| switch(name, "No effect").hide(true))
+}
+
+/// A flag that takes its value only after `=`, as in `--orphans=false`.
+fn boolean(name: &'static str) -> Arg {
+    let flag = Arg::new(name).long(name).value_name("true|false").value_parser(clap::value_parser!(bool));
+    flag.num_args(0..=1).require_equals(true).default_missing_value("true")
 }
 
 fn services_argument() -> Arg {
@@ -105,7 +116,8 @@ fn is_json(matches: &ArgMatches) -> bool {
 pub fn describe(command: Command) -> Command {
     // Compose: `up -V` renews volumes, so it must not print the version and succeed.
     let named = |verb: &Verb| names::verb(verb.name).disable_version_flag(true);
-    let directory = Arg::new("project_directory").long("project_directory").value_name("PATH");
+    let directory =
+        Arg::new("project_directory").long("project_directory").alias("workdir").value_name("PATH");
     command
         .about("Manage the project in this directory with the commands of Docker Compose")
         .args(args())
@@ -115,6 +127,9 @@ pub fn describe(command: Command) -> Command {
             ),
         )
         .args(["ansi", "progress"].map(|name| Arg::new(name).long(name).hide(true)))
+        .arg(Arg::new("parallel").long("parallel").allow_negative_numbers(true).hide(true))
+        .arg(Arg::new("short_version").short('v').action(ArgAction::Version).hide(true))
+        .args(redundant(["all_resources", "compatibility", "no_ansi", "verbose"]))
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommands(VERBS.iter().map(|verb| (verb.describe)(verb.flags.add_to(named(verb)))))

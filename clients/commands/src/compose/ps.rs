@@ -6,14 +6,15 @@ use std::io::IsTerminal as _;
 use api::JobName;
 use api::definition::Definition;
 use api::labels::HEALTH_RETRIES_LABEL;
-use clap::{ArgMatches, Command};
+use clap::{Arg, ArgMatches, Command};
 use client::stack_apps::{ports_of, replica_name, replicas, stop_change, stopped_count};
 use client::{App, HealthResult, History, Instance, Task, WithJson};
 use command_line::flags::{FlagSet, Flags, all_values, repeatable};
-use command_line::invocation::{CommandResult, finish};
+use command_line::invocation::{CommandError, CommandResult, finish};
 use command_line::print::{self, TextTable, visible};
 use compose::Options;
 use compose::translate::ids;
+use model::flags::invalid_flag;
 use serde::Serialize;
 use serde_json::json;
 use stack::Clients;
@@ -23,12 +24,14 @@ use stack::read::outages::Unconfirmed;
 
 use super::project::Scope;
 use super::services::{Services, job_name};
-use super::{format_argument, is_json, redundant, services_argument, switch, with_clients};
+use super::template::Template;
+use super::{boolean, is_json, redundant, services_argument, switch, with_clients};
 use crate::run::outcome::parse_code;
 use crate::stack::ServerFlags;
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<ServerFlags>();
 
+const STATES: [&str; 7] = ["created", "running", "paused", "restarting", "removing", "exited", "dead"];
 /// Docker: the default of `healthcheck.retries`.
 const DEFAULT_RETRIES: u64 = 3;
 
@@ -38,21 +41,21 @@ const DEFAULT_RETRIES: u64 = 3;
 pub(super) struct Row {
     #[serde(rename = "ID")]
     pub id: String,
-    name: String,
-    project: String,
+    pub name: String,
+    pub project: String,
     pub service: String,
-    image: String,
+    pub image: String,
     pub state: &'static str,
-    health: &'static str,
+    pub health: &'static str,
     pub exit_code: i32,
     /// The code of the last exit, even if the service has been restarted since.
     #[serde(skip)]
     pub last_exit: Option<i32>,
-    status: String,
-    host: String,
+    pub status: String,
+    pub host: String,
     #[serde(skip)]
-    agent: String,
-    ports: String,
+    pub agent: String,
+    pub ports: String,
 }
 
 impl Row {
@@ -236,7 +239,7 @@ pub(super) async fn rows(clients: &Clients, scope: &Scope) -> anyhow::Result<Vec
 }
 
 pub(super) fn describe(command: Command) -> Command {
-    let states = ["created", "running", "restarting", "removing", "exited", "dead"];
+    let format = Arg::new("format").long("format").value_name("FORMAT").default_value("table");
     command
         .about("List the instances of services, with their health and ports")
         .after_help("`tepui app explain SERVICE` says why a service waits or restarts.")
@@ -245,14 +248,44 @@ pub(super) fn describe(command: Command) -> Command {
         .arg(switch("services", "Print only the names of services"))
         .arg(
             repeatable("status", "STATE", "List only instances in this state; repeatable")
-                .value_parser(states),
+                .value_parser(STATES),
         )
+        .arg(repeatable("filter", "status=STATE", "The same as --status"))
+        .arg(boolean("orphans").help("With false, leave out the services that aren't active in the files"))
         .args(redundant(["no_trunc"]))
-        .args([format_argument(), services_argument()])
+        .arg(format.help("table, json, or a template such as 'table {{.Name}}\\t{{.Status}}'"))
+        .arg(services_argument())
+}
+
+/// The states that `--status` and `--filter` ask for.
+fn read_states(matches: &ArgMatches) -> Result<Vec<String>, CommandError> {
+    let mut states = all_values(matches, "status");
+    for filter in all_values(matches, "filter") {
+        let state = filter.strip_prefix("status=").filter(|state| STATES.contains(state));
+        let expected = format!("expected status={}", STATES.join("|"));
+        states.push(state.ok_or_else(|| invalid_flag("filter", &filter, &expected))?.to_owned());
+    }
+    Ok(states)
+}
+
+fn read_template(matches: &ArgMatches) -> Result<Option<Template>, CommandError> {
+    let format = matches.get_one::<String>("format").map_or("", String::as_str);
+    if ["", "table", "json"].contains(&format) {
+        return Ok(None);
+    }
+
+    let template = Template::parse(format, &json!(Row::default()));
+    Ok(Some(template.map_err(|why| invalid_flag("format", format, &why))?))
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> CommandResult {
-    let scope = Scope::read(matches, options)?;
+    let states = read_states(matches)?;
+    let template = read_template(matches)?;
+    let mut scope = Scope::read(matches, options)?;
+    if matches.get_one::<bool>("orphans") == Some(&false) {
+        scope = scope.only_active();
+    }
+
     let mut rows = with_clients(flags, async |clients| {
         scope.check_origin(&clients.master).await?;
         let mut rows = rows(clients, &scope).await?;
@@ -265,13 +298,13 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
             visible(&scope.stack)
         ));
     }
-    let states = all_values(matches, "status");
+
     if states.is_empty() {
         rows.retain(|row| row.state != "exited" || matches.get_flag("all"));
     } else {
         rows.retain(|row| states.iter().any(|state| state == row.state));
     }
-    print_rows(rows, matches)
+    print_rows(rows, matches, template)
 }
 
 /// Marks the instances on agents that don't respond, and the services that lack an instance which may still run on one.
@@ -297,11 +330,13 @@ async fn mark_unreachable(clients: &Clients, scope: &Scope, rows: &mut [Row]) {
 }
 
 /// Prints the rows in the form that the flags ask for.
-fn print_rows(rows: Vec<Row>, matches: &ArgMatches) -> CommandResult {
+fn print_rows(rows: Vec<Row>, matches: &ArgMatches, template: Option<Template>) -> CommandResult {
     let lines: Vec<String> = if matches.get_flag("services") {
         rows.iter().map(|row| visible(&row.service)).collect::<BTreeSet<_>>().into_iter().collect()
     } else if matches.get_flag("quiet") {
         rows.iter().filter(|row| !row.id.is_empty()).map(|row| visible(&row.id)).collect()
+    } else if let Some(template) = template {
+        template.render(&Vec::from_iter(rows.iter().map(|row| json!(row))))
     } else if is_json(matches) {
         // Compose: one object per line.
         rows.iter().map(|row| json!(row).to_string()).collect()

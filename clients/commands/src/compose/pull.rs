@@ -4,16 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
 use anyhow::ensure;
-use clap::{ArgMatches, Command};
+use clap::{Arg, ArgMatches, Command};
 use client::Masters;
 use command_line::connection::Connection;
 use command_line::flags::{Flags, all_values};
-use command_line::invocation::{CommandResult, failed};
+use command_line::invocation::CommandResult;
 use command_line::print::{self, visible};
-use compose::{Options, Project};
+use compose::{Node, Options, Project};
 use model::image_pull::{ALL_AGENTS, AgentPull, PullRequest, PullState, digest_for, is_tag};
 use stack::Clients;
-use stack::logic::planner::findings::error_of;
 use stack::logic::planner::snapshot::Snapshot;
 use stack::read::image_lookup::resolve_all;
 use stack::read::images::running;
@@ -21,30 +20,34 @@ use stack::rollout::record;
 
 use super::project::Scope;
 use super::services::Services;
-use super::{pull_agents, services_argument, switch, with_clients};
+use super::{pull_agents, redundant, services_argument, switch, with_clients};
 use crate::image_pull;
+use crate::stack::files;
 
 pub(super) use super::ps::FLAGS;
 
 pub(super) fn describe(command: Command) -> Command {
+    let policies = ["always", "missing", "if_not_present", "never", "build"];
+    let policy = Arg::new("policy").long("policy").value_name("POLICY").value_parser(policies);
     command
         .about("Pull the images of services; the next `up` or `apply` deploys them")
         .after_help("An image is pulled on the agents that run its services, or else on those that can.")
         .arg(switch("quiet", "Print only errors").short('q'))
         .arg(switch("ignore_pull_failures", "Exit with 0 even if an image can't be pulled"))
         .arg(switch("ignore_buildable", "Leave out the services with `build`"))
+        .arg(switch("include_deps", "Also pull the images of the named services' dependencies"))
+        .arg(policy.help("Replaces the services' `pull_policy`"))
+        .args(redundant(["parallel", "no_parallel"]))
         .arg(services_argument())
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> CommandResult {
-    let load = |options: &Options| compose::load(options).map_err(error_of).map_err(failed);
-    let mut project = load(options)?;
-    let scope = Scope::of_project(&project, all_values(matches, "service"))?;
-    // A named service is in an inactive profile, so the project is loaded again with all profiles.
-    if scope.selected.iter().any(|name| project.disabled.contains(name)) {
-        project = load(&Options { profiles: vec!["*".to_owned()], ..options.clone() })?;
+    let named = all_values(matches, "service");
+    let project = files::read_project(options.clone(), &named)?;
+    let mut scope = Scope::load(named, options)?;
+    if matches.get_flag("include_deps") {
+        scope = scope.with_dependencies(options)?;
     }
-    compose::traefik::stand_in(&mut project);
 
     let masters = Connection::new(flags).masters()?;
     with_clients(flags, async |clients| {
@@ -74,7 +77,8 @@ async fn pull(
     let stack_record = clients.master.find_stacks(&scope.stack).await?.pop();
     let secret = stack_record.as_ref().and_then(|record| record.settings.pull_secret.as_ref());
     let eligible = Box::pin(pull_agents::by_service(&clients.master, project, scope, &deployed)).await?;
-    let images = services_by_image(project, scope, matches.get_flag("ignore_buildable"));
+    let policy = matches.get_one::<String>("policy").map(String::as_str);
+    let images = wanted_images(project, scope, policy, matches.get_flag("ignore_buildable"));
     let lookups = image_lookups(images, scope, &deployed, &eligible, secret);
 
     let snapshot = Box::pin(Snapshot::fetch(clients)).await?;
@@ -96,7 +100,7 @@ async fn pull(
         if !is_quiet {
             print::line(&format!("pulling {}", visible(image)))?;
         }
-        let request = PullRequest { resolve_only: false, ..lookup.clone() };
+        let request = PullRequest { resolve_only: false, prefer_stored: false, ..lookup.clone() };
         let results = Box::pin(image_pull::follow(masters, request, is_quiet)).await?;
         ensure!(!results.is_empty(), "the cluster has no agents");
         if let Some(failure) = results.iter().find(|pull| pull.state != PullState::Present) {
@@ -107,6 +111,9 @@ async fn pull(
             continue;
         }
 
+        if !lookup.force {
+            continue;
+        }
         pulled.insert(image.clone());
         if !is_quiet
             && is_tag(image)
@@ -124,35 +131,68 @@ async fn pull(
     Ok(failures)
 }
 
-/// The names of the selected services, by their images.
-fn services_by_image<'a>(
+/// When the image of a service is pulled.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+enum Policy {
+    #[default]
+    Never,
+    Missing,
+    Always,
+}
+
+impl Policy {
+    /// `flag` replaces the service's `pull_policy`. Compose: the tag `latest` always counts as missing.
+    fn of(service: &Node, image: &str, flag: Option<&str>) -> Policy {
+        let name = image.rsplit('/').next().unwrap_or_default();
+        let is_latest = !name.contains(':') || name.ends_with(":latest");
+        match flag.or(service.text("pull_policy")) {
+            Some("never" | "build") => Policy::Never,
+            Some("missing" | "if_not_present") if !is_latest => Policy::Missing,
+            _ => Policy::Always,
+        }
+    }
+}
+
+/// The services that have an image, and the most eager of their policies.
+#[derive(Default)]
+struct Users {
+    services: BTreeSet<String>,
+    policy: Policy,
+}
+
+/// The images to pull for the selected services.
+fn wanted_images<'a>(
     project: &'a Project,
     scope: &Scope,
+    policy: Option<&str>,
     skips_builds: bool,
-) -> BTreeMap<&'a str, BTreeSet<String>> {
-    let mut services_by_image = BTreeMap::<&str, BTreeSet<String>>::new();
+) -> BTreeMap<&'a str, Users> {
+    let mut images = BTreeMap::<&str, Users>::new();
     for (name, service) in &project.services {
         let is_skipped = skips_builds && service.get("build").is_some();
         if let Some(image) = service.text("image")
             && scope.has(name)
             && !is_skipped
         {
-            services_by_image.entry(image).or_default().insert(name.clone());
+            let users = images.entry(image).or_default();
+            users.services.insert(name.clone());
+            users.policy = users.policy.max(Policy::of(service, image, policy));
         }
     }
-    services_by_image
+    images.retain(|_, users| users.policy != Policy::Never);
+    images
 }
 
 /// For each image, a request that resolves it on the agents that run its services, or else on those that can.
 fn image_lookups(
-    services_by_image: BTreeMap<&str, BTreeSet<String>>,
+    images: BTreeMap<&str, Users>,
     scope: &Scope,
     deployed: &Services,
     eligible: &BTreeMap<String, BTreeSet<String>>,
     secret: Option<&String>,
 ) -> Vec<PullRequest> {
     let mut lookups = Vec::new();
-    for (image, services) in services_by_image {
+    for (image, Users { services, policy }) in images {
         let apps = deployed.apps.iter().filter(|app| services.contains(&scope.name_of(&app.id)));
         let mut agents: BTreeSet<String> =
             apps.flat_map(|app| &app.tasks).map(|instance| instance.slave_id.clone()).collect();
@@ -165,12 +205,12 @@ fn image_lookups(
 
         lookups.push(PullRequest {
             image: image.to_owned(),
-            force: true,
+            force: policy == Policy::Always,
             secret: secret.cloned(),
             path: format!("/{}", scope.stack),
             agents: agents.into_iter().collect(),
             resolve_only: true,
-            prefer_stored: false,
+            prefer_stored: policy == Policy::Missing,
         });
     }
     lookups
@@ -190,4 +230,24 @@ fn describe_pulled_tag(
     let has_new_layers = results.iter().any(|pull| pull.total_bytes > 0);
     let note = if has_new_layers { "" } else { ", whose layers were present" };
     format!("{image}: new image {digest}{note}; the next `up` deploys it")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_flag_replaces_the_policy_and_latest_is_always_missing() {
+        let service = compose::parse("service", b"{pull_policy: never}").unwrap().remove(0);
+
+        for (image, flag, expected) in [
+            ("app:1", None, Policy::Never),
+            ("app:1", Some("always"), Policy::Always),
+            ("app:1", Some("missing"), Policy::Missing),
+            ("app:latest", Some("missing"), Policy::Always),
+            ("host:5000/app", Some("missing"), Policy::Always),
+        ] {
+            assert_eq!(Policy::of(&service, image, flag), expected, "{image} {flag:?}");
+        }
+    }
 }

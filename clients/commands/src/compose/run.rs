@@ -1,9 +1,11 @@
 //! `tepui compose run`: runs a command once in a new container of a service, as a task of `tepui run`.
 
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::bail;
-use api::definition::{JobDefinition, Port};
+use api::definition::{Definition, JobDefinition, Parameter, Port};
 use api::published::{self, PUBLISH_LABEL, Publication};
 use clap::{Arg, ArgMatches, Command};
 use client::Master;
@@ -13,8 +15,10 @@ use command_line::print;
 use compose::stack::LABEL;
 use compose::translate::ids;
 use compose::{Location, OneOff, Options};
+use model::services::ALIASES_LABEL;
 use model::volumes::ONE_OFF_SUFFIX;
 use security::access::PATH_LABEL;
+use stack::logic::planner::findings::error_of;
 
 use super::exec::{describe_process, service_and_command, streams};
 use super::one_off::{self, set_parameter};
@@ -22,7 +26,7 @@ use super::up::with_pull_policy;
 use super::{redundant, switch, with_clients};
 use crate::run::options::{RunOptions, environment};
 use crate::run::{publish, session};
-use crate::stack::one_off::{ONE_OFF_LABEL, Prepared, prepare};
+use crate::stack::one_off::{ONE_OFF_LABEL, Prepared, Request, prepare};
 use crate::stack::{PlanFlags, ServerFlags};
 
 model::flags! {
@@ -51,8 +55,15 @@ pub(super) fn describe(command: Command) -> Command {
             repeatable("volume", "SOURCE:TARGET[:ro]", "One more mount, as in `volumes`; repeatable").short('v'),
             repeatable("publish", "[HOST:]PORT", "Publish a port, as in `ports`; repeatable").short('p'),
             switch("service_ports", "Publish the service's ports").short('P').conflicts_with("publish"),
+            switch("use_aliases", "Let the service's names also resolve to this container"),
+            switch("remove_orphans", "Remove the services that are no longer in the files"),
+            repeatable("env_from_file", "PATH", "Read additional environment variables from this file; repeatable"),
+            repeatable("label", "KEY=VALUE", "Label of the task; repeatable").short('l'),
+            repeatable("cap_add", "CAPABILITY", "Add a Linux capability; repeatable"),
+            repeatable("cap_drop", "CAPABILITY", "Drop a Linux capability; repeatable"),
         ])
-        .args(redundant(["rm", "quiet_pull"]))
+        .args(redundant(["rm", "quiet_build", "quiet_pull"]))
+        .args(redundant(["quiet"]).map(|quiet| quiet.short('q')))
 }
 
 /// The words of `--entrypoint`.
@@ -63,6 +74,50 @@ fn read_entrypoint(matches: &ArgMatches) -> Result<Option<Vec<String>>, CommandE
         })
     };
     matches.get_one::<String>("entrypoint").map(split).transpose().map_err(|why| usage(why.to_string()))
+}
+
+/// The variables of `--env_from_file` and `--env`. The latter win.
+fn read_variables(matches: &ArgMatches, options: &Options) -> Result<Vec<(String, String)>, CommandError> {
+    let mut variables = BTreeMap::new();
+    for path in all_values(matches, "env_from_file") {
+        let file = options.read_env_file(Path::new(&path));
+        variables.extend(file.map_err(error_of).map_err(failed)?);
+    }
+    variables.extend(environment(&all_values(matches, "env"))?);
+    Ok(variables.into_iter().collect())
+}
+
+/// Applies the flags that set parameters of the container. Compose: those for capabilities override the service's keys.
+fn set_parameters(job: &mut JobDefinition, matches: &ArgMatches) {
+    for key in ["user", "workdir"] {
+        if let Some(value) = matches.get_one::<String>(key) {
+            set_parameter(job, key, value);
+        }
+    }
+
+    let parameters = job.container.edit().parameters.edit();
+    for (flag, key, opposite) in [("cap_add", "cap-add", "cap-drop"), ("cap_drop", "cap-drop", "cap-add")] {
+        for name in all_values(matches, flag) {
+            parameters.retain(|other| other.key.as_str() != opposite || other.value.as_str() != name);
+            parameters.push(Parameter { key: key.into(), value: name.into(), unknown: None });
+        }
+    }
+}
+
+/// The labels that `--label` and `--use_aliases` ask for. `path` is the service's id as an app.
+fn read_labels(matches: &ArgMatches, path: &str, service: &Definition) -> Vec<(String, String)> {
+    let mut labels = Vec::new();
+    for label in all_values(matches, "label") {
+        let (key, value) = label.split_once('=').unwrap_or((&label, ""));
+        labels.push((key.to_owned(), value.to_owned()));
+    }
+
+    if matches.get_flag("use_aliases") {
+        let name = path.rsplit('/').next().unwrap_or_default().replace('.', "-");
+        let aliases = Vec::from_iter(std::iter::once(name.as_str()).chain(service.label(ALIASES_LABEL)));
+        labels.push((ALIASES_LABEL.to_owned(), aliases.join(",")));
+    }
+    labels
 }
 
 /// Replaces the service's command, the last `old_command_len` arguments. Compose: another entrypoint also drops it.
@@ -104,7 +159,7 @@ async fn require_free(master: &Master, mappings: &[Port]) -> anyhow::Result<()> 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> CommandResult {
     let (service, command) = service_and_command(matches);
     let entrypoint = read_entrypoint(matches)?;
-    let variables = environment(&all_values(matches, "env"))?;
+    let variables = read_variables(matches, options)?;
 
     let additions = OneOff {
         service: service.clone(),
@@ -114,11 +169,15 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     let publishes = matches.get_flag("service_ports") || !additions.ports.is_empty();
     let project = Options { one_off: Some(additions), ..options.clone() };
 
-    let has_command = entrypoint.is_some() || !command.is_empty();
+    let request = Request {
+        service: &service,
+        no_deps: matches.get_flag("no_deps"),
+        has_command: entrypoint.is_some() || !command.is_empty(),
+        prune: matches.get_flag("remove_orphans"),
+    };
 
     // The standard output belongs to the command.
-    let prepared =
-        print::as_notes(|| prepare(flags, project, &service, matches.get_flag("no_deps"), has_command))?;
+    let prepared = print::as_notes(|| prepare(flags, project, request))?;
     let Prepared { object, node } = match prepared {
         Ok(prepared) => prepared,
         Err(interrupted) => return Ok(interrupted),
@@ -131,11 +190,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         // The default host name is the service's name, which must resolve to the service, not to this container.
         job.container.edit().parameters.edit().retain(|parameter| parameter.key.as_str() != "hostname");
     }
-    for key in ["user", "workdir"] {
-        if let Some(value) = matches.get_one::<String>(key) {
-            set_parameter(&mut job, key, value);
-        }
-    }
+    set_parameters(&mut job, matches);
 
     let [path, name] = ids(object.definition.label(LABEL).unwrap_or_default(), &service);
     let mut task = one_off::task(&job, &object.definition).map_err(failed)?;
@@ -144,6 +199,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     task.environment.extend(variables);
     task.labels.push((PATH_LABEL.to_owned(), format!("{path}{ONE_OFF_SUFFIX}")));
     task.labels.push((ONE_OFF_LABEL.0.to_owned(), ONE_OFF_LABEL.1.to_owned()));
+    task.labels.extend(read_labels(matches, &path, &object.definition));
 
     let mut ports = Vec::new();
     if publishes {

@@ -94,7 +94,7 @@ pub struct LogOptions {
     resume: Option<[u64; 2]>,
 }
 
-fn now_millis() -> i64 {
+pub fn now_millis() -> i64 {
     jiff::Timestamp::now().as_millisecond()
 }
 
@@ -103,7 +103,7 @@ fn has_passed(until: Option<i64>) -> bool {
 }
 
 /// The time of `--since` or `--until` in milliseconds since 1970. A duration counts back from `now`.
-fn read_time(flag: &Setting<Option<String>>, now: i64) -> Result<Option<i64>, CommandError> {
+pub fn read_time(flag: &Setting<Option<String>>, now: i64) -> Result<Option<i64>, CommandError> {
     let Some(text) = flag.text() else { return Ok(None) };
     let expected = "expected a duration such as 10m or 1h30m, or a time such as 2026-01-31T08:00:00Z";
     let time = model::since::parse(text, now).ok_or_else(|| flag.invalid_value(text, expected))?;
@@ -192,6 +192,10 @@ impl LogOptions {
     /// All present and future output.
     pub fn following() -> LogOptions {
         LogOptions { shown: [true; 2], follows: true, ..LogOptions::default() }
+    }
+
+    pub fn with_times(self, has_times: bool) -> LogOptions {
+        LogOptions { has_times, ..self }
     }
 
     pub fn has_tail(&self) -> bool {

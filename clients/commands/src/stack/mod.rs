@@ -26,6 +26,7 @@ use command_line::invocation::{CommandError, failed};
 use stack::Clients;
 use stack::logic::network::port_holders::Servers;
 
+pub(crate) use self::build::push;
 pub use self::build::{BuildFlags, BuilderFlags};
 use self::checkout::LocalFiles;
 use crate::cluster_images::registry;

@@ -34,14 +34,20 @@ pub(crate) struct Prepared {
     pub node: Node,
 }
 
-/// Applies what a one-off container of `service` needs, but not the service itself. Services that run are not updated.
+/// What `tepui compose run` adds to the flags.
+pub(crate) struct Request<'a> {
+    pub service: &'a str,
+    pub no_deps: bool,
+    pub has_command: bool,
+    pub prune: bool,
+}
+
+/// Applies what a one-off container of a service needs, but not the service itself. Services that run are not updated.
 /// The inner error is the exit code after a signal.
 pub(crate) fn prepare(
     flags: &Flags,
     project: compose::Options,
-    service: &str,
-    no_deps: bool,
-    has_command: bool,
+    Request { service, no_deps, has_command, prune }: Request<'_>,
 ) -> Result<Result<Prepared, ExitCode>, CommandError> {
     let named = vec![service.to_owned()];
     let is_name_implied = project.name.is_none();
@@ -59,12 +65,14 @@ pub(crate) fn prepare(
     let selection = ServiceSelection { named, no_deps, no_recreate: true, ..ServiceSelection::default() };
     let mut options = Options {
         selection,
-        prune: false,
+        prune,
         is_one_off: true,
         repeats_service: !has_command,
         is_name_implied,
         ..planning::read_options(flags)?
     };
+    // Docker: the next `run` uses this image too.
+    options.building.keeps_results = options.building.is_wanted == Some(true);
     let name = &source.name();
     let service_ids = ids(name, service);
 
@@ -111,6 +119,9 @@ pub(crate) fn prepare(
             }
 
             Box::pin(rollout::run(&clients, &plan, Wait::Healthy, false)).await?;
+            if prune {
+                Box::pin(rollout::teardown::run(&clients, name, &plan.removal)).await?;
+            }
             prepared = Some(Prepared { object, node });
             let finish =
                 StackChange::Finish { is_success: true, message: format!("prepared a run of {service}") };

@@ -336,19 +336,30 @@ impl BuiltImage {
         builder.output(&mut command).await.map(drop)
     }
 
-    /// Pushes the image to an outside registry with the builder's own credentials, and returns its digest.
+    /// Pushes the image to an outside registry with the builder's own credentials. Docker writes no `digest_file`.
+    pub async fn push_as(&self, target: &str, digest_file: Option<&Path>) -> anyhow::Result<()> {
+        let builder = self.builder;
+        let mut push = builder.command("push");
+        if builder.0 == Builder::Docker {
+            builder.output(builder.command("tag").arg(&self.name).arg(target)).await?;
+            return builder.show(push.arg(target)).await;
+        }
+
+        if let Some(file) = digest_file {
+            push.arg("--digestfile").arg(file);
+        }
+        builder.show(push.arg(&self.name).arg(format!("docker://{target}"))).await
+    }
+
+    /// Pushes the image with the tag `latest`, and returns its digest.
     pub async fn push(&self, repository: &str, scratch: &Path) -> anyhow::Result<String> {
         let builder = self.builder;
-        let target = format!("{repository}:latest");
+        let file = scratch.join("digest");
+        self.push_as(&format!("{repository}:latest"), Some(&file)).await?;
         if builder.0 != Builder::Docker {
-            let file = scratch.join("digest");
-            let mut push = builder.command("push");
-            push.arg("--digestfile").arg(&file).arg(&self.name).arg(format!("docker://{target}"));
-            builder.show(&mut push).await?;
             return Ok(fs::read_to_string(file)?.trim().to_owned());
         }
-        builder.output(builder.command("tag").arg(&self.name).arg(&target)).await?;
-        builder.show(builder.command("push").arg(&target)).await?;
+
         let mut inspect = builder.command("inspect");
         inspect.arg("--format={{json .RepoDigests}}").arg(&self.name);
         let names: Vec<String> = serde_json::from_str(&builder.output(&mut inspect).await?)?;

@@ -4,6 +4,7 @@
 mod builder;
 pub(crate) mod pack;
 pub(crate) mod prebuilt;
+pub(crate) mod push;
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;

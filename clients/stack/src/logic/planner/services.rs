@@ -23,13 +23,16 @@ pub struct ServiceSelection {
     pub no_deps: bool,
     pub scale: BTreeMap<String, u32>,
     pub recreate: bool,
+    /// The services that `--always-recreate-deps` applies to.
+    pub recreated_dependencies: Vec<String>,
     pub no_recreate: bool,
 }
 
 impl ServiceSelection {
-    /// Whether `--force-recreate` applies to this service.
+    /// Whether this service is replaced even if nothing has changed.
     pub fn recreates(&self, service: &str) -> bool {
-        self.recreate && (self.named.is_empty() || self.named.iter().any(|name| name == service))
+        let is_named = self.named.is_empty() || self.named.iter().any(|name| name == service);
+        (self.recreate && is_named) || self.recreated_dependencies.iter().any(|name| name == service)
     }
 
     /// Replaces a name as an app's id has it, such as `my-web`, by the project's, such as `My_Web`. The commands that
