@@ -70,10 +70,7 @@ fn refuse_stray_token(arguments: &[OsString]) -> Result<(), CommandError> {
 
 /// Parses the arguments with clap, and adds tepui's tips to its errors.
 fn read(invocation: &Invocation) -> Result<ArgMatches, clap::Error> {
-    let mut program = tepui_for(&invocation.arguments);
-    if invocation.arguments.iter().any(|word| word == "-h") {
-        program = help::shortened(program);
-    }
+    let program = help::arranged(tepui_for(&invocation.arguments), &invocation.arguments);
     program.try_get_matches_from(&invocation.arguments).map_err(|error| {
         let words = invocation.arguments.iter().skip(1).map(|word| word.to_string_lossy().into_owned());
         tips::improve(error, &tepui_for(&invocation.arguments), &words.collect::<Vec<_>>())
@@ -90,11 +87,7 @@ fn count_argv(matches: &ArgMatches) -> usize {
 
 /// The program with all of its commands.
 pub fn tepui() -> Command {
-    let program = tepui_with(entries());
-    let groups = help::command_list(&program);
-    program.help_template(format!(
-        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{groups}Options:\n{{options}}{{after-help}}"
-    ))
+    help::with_overview(tepui_with(entries()))
 }
 
 /// The program with only the command that the arguments name, or else with all. Building the flags of all commands
@@ -110,18 +103,11 @@ fn tepui_with(entries: impl Iterator<Item = &'static Entry>) -> Command {
         commit => format!("{} ({commit:.12})", env!("CARGO_PKG_VERSION")),
     };
     let commands = entries.map(|entry| (entry.describe)(names::command(entry.name).version(version.clone())));
-    let first_step = if cfg!(feature = "server") { "dev" } else { "login --join=TOKEN" };
     Command::new("tepui")
         .version(version.clone())
         .about(
             "tepui is a container orchestrator in one Rust binary. It runs apps, scheduled jobs and Compose files on a \
              pool of Linux machines, and replaces Apache Mesos.",
-        )
-        .after_help(format!(
-            "Flags can also be set by environment variables (TEPUI_WORK_DIR, MESOS_WORK_DIR) or by files in a \
-             directory (--config_dir). A value file:///path is read from that file. Dashes and underscores in flag \
-             names are the same.\n\nLike logs and exec, these are short for `tepui task …`: attach, cp, top (or stats), stop, kill.\n\n\
-             To start: `tepui {first_step}`, then `tepui run alpine echo hello`.")
         )
         .subcommand_required(true)
         .arg_required_else_help(true)

@@ -1,4 +1,4 @@
-//! The table of all commands, in the groups of `tepui --help`.
+//! The table of all commands, in the groups of `tepui --help_all`.
 
 use clap::{ArgMatches, Command};
 use command_line::invocation::{CommandResult, Invocation};

@@ -37,10 +37,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 pub fn describe(command: Command) -> Command {
     command
         .about("Print a script that completes tepui's commands in a shell")
-        .after_help(
-            "Examples:\n  source <(tepui completion bash)\n  source <(tepui completion zsh)\n  \
-             tepui completion fish | source",
-        )
         .arg(Arg::new("shell").required(true).value_name("bash|zsh|fish").help("The shell"))
 }
 

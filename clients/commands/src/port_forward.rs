@@ -40,7 +40,7 @@ pub fn describe(command: Command) -> Command {
         .about("Forward local TCP ports to an instance of an app, or to a task")
         .after_help(
             "It runs until Ctrl-C, and needs the same permissions as `tepui exec`. If the instance is replaced, new \
-             connections go to another one.\n\nExample: tepui port-forward shop/db 15432:5432",
+             connections go to another one.",
         )
         .arg(task_argument())
         .arg(ports.help("Local port, and port in the container. LOCAL is the same unless given; 0 picks a free one"))

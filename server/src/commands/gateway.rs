@@ -18,8 +18,7 @@ pub fn describe(command: Command) -> Command {
     let about = "Start a gateway: an authenticating reverse proxy for operators, and ingress for apps";
     TABLE.add_to(command.about(about)).after_help(
         "Operators find the console at /, and all servers below it: /mesos/, /marathon/, /service/NAME/, /agent/ID/. \
-         Ingress routes to apps by host name: `tepui app create --expose=shop.example`.\n\n\
-         Example: tepui gateway --marathon=127.0.0.1:8080 --ingress_http_port=80",
+         Ingress routes to apps by host name: `tepui app create --expose=shop.example`.",
     )
 }
 

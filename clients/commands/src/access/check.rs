@@ -32,10 +32,7 @@ pub(super) fn describe(command: Command) -> Command {
     command
         .about("Show whether something is allowed, and the rule that decides")
         .args([who_argument(), action, path_argument()])
-        .after_help(
-            "The exit code is 0 if it is allowed, else 1.\n\nExamples:\n  tepui access check anna edit /shop/web\n  \
-             tepui access check marathon run_tasks /shop --object=root",
-        )
+        .after_help("The exit code is 0 if it is allowed, else 1.")
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {

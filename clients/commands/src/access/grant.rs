@@ -32,12 +32,11 @@ model::flags! {
 pub(super) const FLAGS: FlagSet = FlagSet::of::<GrantFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
-    command
-        .about("Grant a role at a path, replacing any existing role there")
-        .args([who_argument(), role_argument(), path_argument()])
-        .after_help(
-            "Examples:\n  tepui access grant anna edit /shop\n  tepui access grant team:bank view /bank --members=ben,carl",
-        )
+    command.about("Grant a role at a path, replacing any existing role there").args([
+        who_argument(),
+        role_argument(),
+        path_argument(),
+    ])
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {

@@ -20,10 +20,7 @@ model::flags! {
 pub(super) const FLAGS: FlagSet = FlagSet::of::<RevokeFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
-    command
-        .about("Remove the role that was granted at a path")
-        .args([who_argument(), path_argument()])
-        .after_help("Example: tepui access revoke anna /shop")
+    command.about("Remove the role that was granted at a path").args([who_argument(), path_argument()])
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {

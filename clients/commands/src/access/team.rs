@@ -28,7 +28,6 @@ pub(super) fn describe(command: Command) -> Command {
         .about("Add members to a team, or remove them")
         .arg(Arg::new("team").required(true).value_name("TEAM").help("Name of the team"))
         .arg(Arg::new("members").required(true).num_args(1..).value_name("NAME").help("User names"))
-        .after_help("Example:\n  tepui access team shop anna ben\n  tepui access grant team:shop edit /shop")
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {

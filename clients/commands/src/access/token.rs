@@ -40,8 +40,7 @@ pub(super) fn describe(command: Command) -> Command {
         .args([name, role_argument(), path_argument()])
         .after_help(
             "The master needs --jwt_secret_key. Commands take the token by --token_file, other clients in the header \
-             'Authorization: Bearer TOKEN'. `tepui token revoke` revokes it.\n\n\
-             Example: tepui access token ci edit /shop --valid=30days >ci.token",
+             'Authorization: Bearer TOKEN'. `tepui token revoke` revokes it.",
         )
 }
 

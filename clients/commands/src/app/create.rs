@@ -39,8 +39,7 @@ pub(super) fn describe(command: Command) -> Command {
         .about("Create an app, and wait until its instances run")
         .after_help(
             "Without FILE an app has one instance with 0.1 CPUs and 128 MiB unless flags say otherwise. Ctrl-C stops only \
-             the waiting.\n\nExample: tepui app create --id=web --image=busybox --command='exec httpd -f -p $PORT' \
-             --expose=web.example",
+             the waiting.",
         )
 }
 

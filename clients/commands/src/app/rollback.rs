@@ -31,7 +31,6 @@ pub(super) fn describe(command: Command) -> Command {
     command
         .about("Roll back an app's current deployment, or else return to its previous definition")
         .arg(app_argument())
-        .after_help("Example: tepui app rollback web")
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {

@@ -53,7 +53,6 @@ pub(super) fn describe(command: Command) -> Command {
                 standard input. Flags override the fields.";
     definition::describe(command.arg(app_argument()).arg(file_argument(file)))
         .about("Change an app, and replace its instances in a rolling update, by its upgradeStrategy")
-        .after_help("Example: tepui app update web --image=web:2")
 }
 
 pub(super) enum Update {

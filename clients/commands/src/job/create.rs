@@ -75,10 +75,7 @@ pub(super) fn describe(command: Command) -> Command {
         .mut_arg("mem", |mem| mem.short('m'))
         .arg(repeatable("volume", "SOURCE:PATH[:ro]", VOLUME_HELP).short('v'))
         .about("Create a job, or replace the one of that name and group and show the changes")
-        .after_help(
-            "FILE may also hold a list of jobs, as `tepui job list --json` and Chronos print it.\n\nExample: tepui job \
-             create --name=nightly --schedule='30 2 * * *' --image=busybox --command='echo done'",
-        )
+        .after_help("FILE may also hold a list of jobs, as `tepui job list --json` and Chronos print it.")
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {

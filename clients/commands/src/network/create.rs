@@ -44,7 +44,6 @@ pub(super) fn describe(command: Command) -> Command {
     let name = Arg::new("network").required(true).value_name("NAME");
     command
         .about("Create a network that containers on all agents can join")
-        .after_help("Example: tepui network create vnet1 --subnet=10.0.0.0/24")
         .arg(name.help("Name of the network, by which apps and tasks join it"))
 }
 

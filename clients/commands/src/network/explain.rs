@@ -26,8 +26,7 @@ pub(super) fn describe(command: Command) -> Command {
     command
         .about("Show the network of a task, and test its connectivity to the gateway, the host, the master and an app")
         .after_help(
-            "The tests run in the network of the task. The exit code is 1 if one of them fails.\n\n\
-             Example: tepui network explain web db.marathon.mesos:5432",
+            "The tests run in the network of the task. The exit code is 1 if one of them fails.",
         )
         .arg(task_argument())
         .arg(Arg::new("server").value_name("NAME[:PORT]").help(

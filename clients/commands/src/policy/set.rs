@@ -33,7 +33,7 @@ pub(super) fn describe(command: Command) -> Command {
         )
         .after_help(format!(
             "Settings that aren't named stay as they are. A new policy starts as a copy of the one above it, if there is \
-             one.\n\n{}\n\nExample: tepui policy set /shop/monitoring --allow=host-network",
+             one.\n\n{}",
             rules::HELP
         ))
 }

@@ -80,12 +80,19 @@ pub(super) fn describe(command: Command) -> Command {
     command
         .about("Change the guarantee, the limit or the weight of a role")
         .after_help(
-            "Resources that aren't named keep their amounts. `mem:none` removes one, and `none` all of them.\n\n\
-             Example: tepui quota set web --guarantee=cpus:4,mem:8GiB --limit=cpus:16,mem:32GiB",
+            "Resources that aren't named keep their amounts. `mem:none` removes one, and `none` all of them.",
         )
         .arg(role_argument())
-        .arg(repeatable("guarantee", "AMOUNTS", "Resources that are kept free for the role, such as cpus:4,mem:8GiB"))
-        .arg(repeatable("limit", "AMOUNTS", "Maximum resources that the role may use, such as cpus:16,mem:32GiB,disk:1TiB"))
+        .arg(repeatable(
+            "guarantee",
+            "AMOUNTS",
+            "Resources that are kept free for the role, such as cpus:4,mem:8GiB",
+        ))
+        .arg(repeatable(
+            "limit",
+            "AMOUNTS",
+            "Maximum resources that the role may use, such as cpus:16,mem:32GiB,disk:1TiB",
+        ))
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {

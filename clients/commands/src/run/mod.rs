@@ -41,12 +41,7 @@ pub fn describe(command: Command) -> Command {
         .about("Run one task and wait for it; prints its output and exits with its exit code")
         .after_help(
             "Exit code: that of the command, 128 + n if signal n killed it, 1 if the task could not run, 2 for \
-             unusable arguments. Ctrl-C kills the task; a second Ctrl-C exits at once.\n\n\
-             Examples:\n  \
-             tepui run alpine echo hello     the image's entrypoint, or else `echo`, as with Docker\n  \
-             tepui run -it alpine sh         a shell in a container\n  \
-             tepui run -d -p 9000:80 nginx   a server in the background; `tepui stop nginx` stops it\n  \
-             tepui run -- echo hello         a program of the agent's host",
+             unusable arguments. Ctrl-C kills the task; a second Ctrl-C exits at once.",
         )
         .arg(
             repeatable(

@@ -19,7 +19,6 @@ pub fn describe(command: Command) -> Command {
     let kind = Arg::new("kind").value_name("app|pod|group|job|network|stack").default_value(ALL_KINDS);
     command
         .about("Print the JSON Schema of definitions, for editors and validators")
-        .after_help("Example:\n  tepui schema app >app.schema.json")
         .arg(kind.help("The kind of definition; stack accepts all kinds"))
 }
 

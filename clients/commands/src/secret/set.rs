@@ -37,8 +37,7 @@ pub(super) fn describe(command: Command) -> Command {
         .arg(Arg::new("value").num_args(0..).hide(true))
         .after_help(
             "The value is read from standard input. The trailing newline of a single-line value is \
-             removed. Tasks in the secret's directory and below it may use it.\n\n\
-             Example: openssl rand -hex 16 | tepui secret set /shop/db-password",
+             removed. Tasks in the secret's directory and below it may use it.",
         )
 }
 

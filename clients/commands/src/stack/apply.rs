@@ -72,20 +72,14 @@ model::flags! {
 }
 
 const FLAGS: FlagSet = FlagSet::of::<ApplyFlags>();
-/// The flags with which the help begins.
-const EVERYDAY_FLAGS: [&str; 7] = ["file", "project_name", "dry_run", "rollback", "prune", "pull", "timeout"];
 
 pub fn describe(command: Command) -> Command {
     FLAGS
         .add_to(command.args(args()))
-        .mut_args(|flag| {
-            let is_rare = flag.get_help_heading().is_none() && !EVERYDAY_FLAGS.contains(&flag.get_id().as_str());
-            if is_rare { flag.help_heading("More options") } else { flag }
-        })
         .about("Create or update a stack from Compose files or native definitions, and wait until it works")
         .after_help(
             "Everything is validated before anything changes. Ctrl-C stops only the waiting, and the same command \
-             resumes.\n\nExample: tepui apply -f shop/",
+             resumes.",
         )
 }
 

@@ -47,7 +47,7 @@ pub fn describe(command: Command) -> Command {
         .about("Remove the apps, pods, jobs and networks of a stack; its data stays")
         .after_help(
             "With -p and no -f, no file is read and the whole stack of that name is removed. For a single object, use \
-             `tepui app delete APP`, `tepui job delete JOB` or `tepui stop TASK`.\n\nExample: tepui delete -f shop/",
+             `tepui app delete APP`, `tepui job delete JOB` or `tepui stop TASK`.",
         )
 }
 

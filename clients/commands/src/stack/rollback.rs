@@ -55,7 +55,7 @@ pub(crate) fn describe_verb(command: Command) -> Command {
             "It needs no files, and keeps the current numbers of instances. It runs no migration, changes no data and \
              deletes no volume.\n\n\
              A second rollback without a number undoes the first. To go further back, give the release's \
-             number.\n\nExample: tepui rollback -p shop",
+             number.",
         )
         .arg(Arg::new("release").value_name("RELEASE").value_parser(parse).help(help))
 }

@@ -44,13 +44,7 @@ pub(super) fn describe(command: Command) -> Command {
         .after_help(
             "Either source or destination is TASK:PATH. A relative PATH begins in the task's working \
              directory. A directory is copied recursively; DIRECTORY/. copies only its contents. `-` is \
-             standard input or output.\n\n\
-             Examples:\n  \
-             tepui cp web:/var/log/web.log .\n  \
-             tepui cp site web:/srv       makes /srv/site\n  \
-             tepui cp site/. web:/srv     puts the files of site into /srv\n  \
-             tepui cp web:/etc/hosts - | less\n  \
-             date | tepui cp - web:stamp",
+             standard input or output.",
         )
         .arg(endpoint("from", "Source: a local path, or TASK:PATH"))
         .arg(endpoint("to", "Destination: an existing directory, or a new name; local, or TASK:PATH"))

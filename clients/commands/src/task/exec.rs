@@ -38,7 +38,7 @@ pub(super) fn describe(command: Command) -> Command {
         .about("Run a command in a running task, such as a shell")
         .after_help(
             "Of several instances of an app, a healthy one is picked. The command is killed when `tepui task exec` exits. Exit code: that of the command, 128 + n if signal n \
-             ended it.\n\nExample: tepui task exec -it web sh",
+             ended it.",
         )
         .mut_arg("interactive", |flag| flag.short('i'))
         .mut_arg("tty", |flag| flag.short('t'))

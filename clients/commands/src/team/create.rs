@@ -53,8 +53,7 @@ pub(super) fn describe(command: Command) -> Command {
              command is safe to run again.\n\n\
              Workloads that are already at the team's path keep running, but can't restart until you deploy them \
              again, for example with `tepui apply`. The command asks first, or needs --yes.\n\n\
-             {}\n\n\
-             Example: tepui team create shop --members=anna,ben --quota=cpus:4,mem:8GiB",
+             {}",
             rules::HELP
         ))
 }

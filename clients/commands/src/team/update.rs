@@ -49,7 +49,7 @@ pub(super) fn describe(command: Command) -> Command {
         .arg(image_quota::argument())
         .after_help(format!(
             "Resources that --quota doesn't name keep their limits. `mem:none` removes one, and `none` all of \
-             them.\n\n{}\n\nExample: tepui team update shop --add=carl --quota=cpus:8",
+             them.\n\n{}",
             rules::HELP
         ))
 }

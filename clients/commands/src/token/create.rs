@@ -54,12 +54,7 @@ pub(super) fn describe(command: Command) -> Command {
     command
         .about("Print a new join token for agents or a server, an invitation for a user, or a CI token")
         .arg(Arg::new("kind").required(true).value_name("KIND").help("agent, server, user or ci"))
-        .after_help(
-            "Commands read a CI token from the variable TEPUI_TOKEN.\n\nExamples:\n  \
-             tepui token create agent --valid=1hrs\n  \
-             tepui token create user --name=anna --role=edit --path=/shop\n  \
-             tepui token create ci --name=shop-ci --role=edit --path=/shop",
-        )
+        .after_help("Commands read a CI token from the variable TEPUI_TOKEN.")
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {

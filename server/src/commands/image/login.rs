@@ -23,8 +23,7 @@ pub const FLAGS: FlagSet = FlagSet::of::<connection::MasterClientFlags>();
 
 pub const HELP: &str = "The credentials come from your Docker configuration and its credential helpers, or else from a \
     prompt. They are stored as a secret, and all apps, jobs, tasks and stacks at the path and below it pull with them. If the \
-    registry has its token service on another host, that host is shown first, and may receive them too.\n\n\
-    Example: tepui image login ghcr.io --path=/shop";
+    registry has its token service on another host, that host is shown first, and may receive them too.";
 
 pub fn logout_arguments() -> [Arg; 2] {
     [

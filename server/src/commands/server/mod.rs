@@ -63,8 +63,7 @@ pub fn describe(command: Command) -> Command {
          join. With three servers, the state moves into ZooKeeper (apt-get install zookeeper), and any one of them may \
          fail.\n\n\
          --help_all lists all flags of the components. Each also works with a prefix, such as --chronos.slack_url or \
-         TEPUI_CHRONOS_SLACK_URL.\n\n\
-         Examples:\n  tepui server --agent\n  tepui server --join=TOKEN",
+         TEPUI_CHRONOS_SLACK_URL.",
     )
 }
 
