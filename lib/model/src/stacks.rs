@@ -69,6 +69,9 @@ pub struct StackRecord {
     /// The project whose releases a deleted stack keeps. Only the master sets it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deleted_origin: Option<Box<Origin>>,
+    /// When each of its volumes was last restored, imported, deleted or given up, by path. Only the master sets it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub replaced_data: BTreeMap<String, f64>,
 }
 
 impl StackRecord {

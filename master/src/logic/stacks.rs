@@ -273,6 +273,7 @@ fn decide(
         StackChange::KeepHosts(hosts) => record.settings.hosts.extend(hosts),
         StackChange::Delete(volumes) => {
             releases::on_delete(&mut record);
+            record.replaced_data.clear();
             if volumes.is_empty() {
                 record.origin = Origin::default();
             }

@@ -14,6 +14,7 @@ mod operations;
 mod problems;
 mod protection;
 mod removed_writers;
+mod replaced_data;
 mod replacements;
 mod reports;
 mod reverts;

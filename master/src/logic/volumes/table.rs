@@ -8,6 +8,7 @@ use model::{AgentId, CowMap};
 
 use super::entries::BackupEntry;
 use super::operations::OperationOrder;
+use super::replaced_data;
 use crate::logic::ids::LinkId;
 use crate::logic::state::State;
 
@@ -103,6 +104,7 @@ impl State {
             return;
         }
 
+        let dropped = replaced_data::find_dropped(old_copies, &copies);
         let work = &mut self.volume_work;
         // Starts with all old records. Those that are unchanged are taken out, so changed and removed ones remain.
         let mut stale: BTreeMap<u64, &VolumeRecord> =
@@ -150,5 +152,6 @@ impl State {
         }
 
         self.volumes.map.set(path.to_owned(), copies);
+        replaced_data::note(self, &dropped);
     }
 }

@@ -55,7 +55,7 @@ use security::access::Path;
 
 use super::backups::{self, unix_secs};
 use super::entries::{BackupEntry, put, remove};
-use super::{is_up, plan_review, replacements};
+use super::{is_up, plan_review, replaced_data, replacements};
 use crate::logic::state::State;
 use crate::logic::tasks::request_kill;
 pub(super) use admission::silence;
@@ -463,6 +463,10 @@ fn switch(state: &mut State, operation: &Operation, elapsed: Duration) -> Next {
                 }
             }
         });
+
+        let mut restored = state.volumes.map.copies(&part.volume.name).to_vec();
+        restored.retain(|copy| copy.id == part_state.installed);
+        replaced_data::note(state, &restored);
     }
 
     for part in &plan.parts {
