@@ -241,6 +241,7 @@ fn example_launch(name: &JobName, spec: &Spec) -> LaunchInfo {
         attempt: 0,
         latest_start: Time::NEVER,
         spec: Arc::new(spec.clone()),
+        config: 0,
         arguments: None,
         agent: Arc::new(agent),
         resources: [ports, Resource::scalar("mem", spec.task.mem)].into_iter().collect(),

@@ -27,6 +27,8 @@ pub struct Launch {
     /// [`Event::TooLate`](super::Event::TooLate).
     pub latest_start: Time,
     pub spec: Arc<Spec>,
+    /// The number of that definition.
+    pub config: u64,
     /// Arguments that override the job's.
     pub arguments: Option<Vec<String>>,
     pub agent: Arc<Agent>,

@@ -309,7 +309,7 @@ impl State {
                 None if now > run.latest_start => {
                     Outcome::Missed(self.missed_reason(job, Some(run.due), run.latest_start))
                 }
-                Some(task) if self.is_given_up(&task.id(), job) => {
+                Some(task) if self.is_given_up(&task.id(), run.killed, job) => {
                     self.forget_task(&task.id());
                     Outcome::Lost
                 }
@@ -334,10 +334,12 @@ impl State {
         }
     }
 
-    /// Whether the task has been unreachable for so long that its run counts as lost.
-    fn is_given_up(&self, task: &model::TaskId, job: &JobState) -> bool {
+    /// Whether the task has been unreachable for so long that its run counts as lost. The run of a one-shot service holds
+    /// back the deploys of its stack, so a user who kills it doesn't have to wait for that.
+    fn is_given_up(&self, task: &model::TaskId, is_killed: bool, job: &JobState) -> bool {
+        let Some(since) = self.unreachable.get(task) else { return false };
         let lost_after = job.spec.lost_after.unwrap_or(self.settings.lost_after);
-        self.unreachable.get(task).is_some_and(|since| self.clocks >= *since + lost_after)
+        (is_killed && job.spec.is_one_shot()) || self.clocks >= *since + lost_after
     }
 
     /// When the job must be reconciled next: for a due run, the end of a window, a retry, or a lost agent's timeout.

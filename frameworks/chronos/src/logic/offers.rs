@@ -209,6 +209,7 @@ impl State {
             attempt,
             latest_start,
             spec: job.spec.clone(),
+            config: job.record.config,
             arguments: run.arguments.clone(),
             agent: Arc::clone(&offer.agent),
             resources,

@@ -1,6 +1,6 @@
 //! API requests: create, replace, delete and run jobs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use api::JobName;
@@ -12,7 +12,7 @@ use super::records::RecordChange;
 use super::run_set::RunSet;
 use super::schedule::Schedule;
 use super::spec::{Spec, Trigger};
-use super::state::{Job, JobState, Outcome, Reason, RequestedRun, State};
+use super::state::{Job, JobState, Outcome, Reason, RequestedRun, RunId, State};
 use super::time::Time;
 
 impl State {
@@ -221,8 +221,15 @@ impl State {
     /// Kills the tasks of a job, and ends runs that wait for a retry. The request is stored, since a KILL may be lost.
     fn kill_tasks(&mut self, now: Time, name: &JobName, out: &mut Vec<Effect>) -> Result<(), RequestError> {
         let mut job = self.job(name)?;
-        if job.record.runs.is_empty() {
+        // A migration that was stopped must not start later, beside any version of its services.
+        let queued =
+            if job.spec.is_one_shot() { std::mem::take(&mut job.record.requested) } else { VecDeque::new() };
+        if job.record.runs.is_empty() && queued.is_empty() {
             return Ok(());
+        }
+
+        for request in queued {
+            job.report(now, RunId::Requested(request.id), 1, request.at, Outcome::Killed);
         }
         let (running, waiting): (Vec<_>, Vec<_>) =
             std::mem::take(&mut job.record.runs).into_iter().partition(|run| run.task.is_some());

@@ -39,7 +39,13 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
 
     let file_mode_labels =
         task.secrets.iter().filter_map(|secret| Some(secret.file_mode?.label(secret.file.as_ref()?)));
-    let labels = file_mode_labels.chain(launch.volume_label.clone()).chain(service_labels(launch)).collect();
+    // `compose logs` shows the runs of one definition, as Docker does those of one container.
+    let definition = launch
+        .spec
+        .is_one_shot()
+        .then(|| (api::labels::DEFINITION_LABEL.to_owned(), launch.config.to_string()));
+    let labels = file_mode_labels.chain(launch.volume_label.clone()).chain(definition);
+    let labels = labels.chain(service_labels(launch)).collect();
 
     let description = TaskDescription {
         id: launch.task.to_string(),

@@ -140,6 +140,25 @@ fn launch(fields: Value, arguments: Option<Vec<String>>) -> Launch {
 }
 
 #[test]
+fn runs_of_a_one_shot_service_name_their_definition() {
+    let mut chronos = Scheduler::new();
+    let [first, repeated, changed] = ["one", "one", "two"].map(|command| {
+        let labels = json!({"tepui.stack": "shop"});
+        chronos.put(
+            "a",
+            json!({"schedule": "R0/2000-01-01T00:00:00Z/PT1H", "labels": labels, "command": command}),
+        );
+        chronos.request(Request::Run(job("a"), None)).0.unwrap();
+        let launch = chronos.launch();
+        chronos.report(&launch.task, model::TaskState::Finished);
+
+        let mut labels = task_info(&launch).labels.unwrap().labels.into_iter();
+        labels.find(|label| label.key == api::labels::DEFINITION_LABEL).unwrap().value
+    });
+    assert!(first == repeated && repeated != changed);
+}
+
+#[test]
 fn tasks_match_the_job_definition() {
     let launch = launch(full(), None);
     let info = task_info(&launch);

@@ -9,6 +9,8 @@ use serde_json::json;
 use crate::scheduler::{Scheduler, job, kills, launches, minutes};
 
 const LATER: &str = "R/2030-01-01T00:00:00Z/P1D";
+/// The schedule of a one-shot service.
+const NEVER: &str = "R0/2000-01-01T00:00:00Z/PT1H";
 
 #[test]
 fn failed_runs_are_retried_after_a_while() {
@@ -150,6 +152,44 @@ fn run_on_a_lost_agent_is_abandoned_and_never_duplicated() {
     assert!(chronos.offer().is_empty());
     let back = chronos.report(&launch.task, TaskState::Running);
     assert_eq!(kills(&back), [launch.task]);
+}
+
+/// A scheduler in which a run of the job `a` is queued.
+fn with_requested_run(schedule: &str) -> Scheduler {
+    let mut chronos = Scheduler::new();
+    chronos.put("a", json!({"schedule": schedule, "labels": {"tepui.stack": "shop"}}));
+    chronos.request(Request::Run(job("a"), None)).0.unwrap();
+    chronos
+}
+
+#[test]
+fn only_a_user_gives_up_the_migration_on_a_lost_agent_early() {
+    let mut chronos = with_requested_run(NEVER);
+    let launch = chronos.launch();
+    chronos.report(&launch.task, TaskState::Unreachable);
+    chronos.request(Request::Run(job("a"), None)).0.unwrap();
+    chronos.wait(500);
+    assert!(chronos.offer().is_empty() && chronos.outcomes("a").is_empty(), "the host may only be cut off");
+
+    chronos.request(Request::KillTasks(job("a"))).0.unwrap();
+    assert_eq!(chronos.outcomes("a"), ["killed", "lost"]);
+    assert!(chronos.offer().is_empty(), "the queued run was stopped too");
+
+    chronos.request(Request::Run(job("a"), None)).0.unwrap();
+    chronos.launch();
+    assert_eq!(kills(&chronos.report(&launch.task, TaskState::Running)), [launch.task]);
+}
+
+#[test]
+fn a_killed_run_holds_its_job_while_its_agent_may_answer_or_it_has_a_schedule() {
+    for (schedule, state) in [(NEVER, TaskState::Running), (LATER, TaskState::Unreachable)] {
+        let mut chronos = with_requested_run(schedule);
+        let launch = chronos.launch();
+        chronos.report(&launch.task, state);
+        chronos.request(Request::KillTasks(job("a"))).0.unwrap();
+        chronos.request(Request::Run(job("a"), None)).0.unwrap();
+        assert!(chronos.offer().is_empty() && chronos.outcomes("a").is_empty(), "{schedule}");
+    }
 }
 
 #[test]
