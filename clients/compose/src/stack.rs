@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 use api::definition::Definition;
 use model::stack_networks::StackNetworks;
@@ -11,6 +12,8 @@ use crate::{Location, Problem};
 
 /// The label whose value names the stack that owns an object.
 pub use model::services::STACK_LABEL as LABEL;
+/// On the job of a step of `pre_start`: the name of its service.
+pub const STEP_LABEL: &str = "tepui.stack.step_of";
 /// Number of characters of a digest in the name of a secret entry.
 const DIGEST_LENGTH: usize = 16;
 
@@ -26,6 +29,8 @@ pub struct Stack {
     /// By the id of an app, its health check's `start_period` in seconds. The definition has only a grace period, which
     /// also covers the first interval.
     pub start_periods: BTreeMap<String, u64>,
+    /// By the name of a one-shot job, its restart policy. The command that runs the job applies it.
+    pub retries: BTreeMap<String, Retries>,
     /// The workloads that must be [pinned](Stack::pin) to an agent.
     pub placement_sets: Vec<PlacementSet>,
     /// Indexes of the single instances that rely on their host, and so belong on the stack's home agent.
@@ -56,6 +61,15 @@ pub struct Stack {
     pub notes: Vec<Problem>,
     /// The warnings and notes that harm a user who doesn't read them. The planner refuses the new ones.
     pub hazards: BTreeMap<Problem, Hazard>,
+}
+
+/// How a one-shot job is repeated after a failure.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Retries {
+    /// The number of further attempts, if the file limits it.
+    pub limit: Option<u32>,
+    /// The time between attempts, if the file sets it.
+    pub delay: Option<Duration>,
 }
 
 /// A difference from the files that costs data, a restriction or the service itself.
@@ -133,6 +147,13 @@ impl Object {
     /// Whether it is a job that waits for the apps of this phase. Scheduled services are sent outside of the phases.
     pub fn ends_phase(&self, phase: usize) -> bool {
         self.kind == Kind::Job && self.phase == phase && !self.definition.is_scheduled_service()
+    }
+}
+
+impl Object {
+    /// Whether each `compose up` runs it again. A step of `pre_start` runs only with a change of its service.
+    pub fn is_repeated_by_up(&self) -> bool {
+        self.one_shot && self.definition.label(STEP_LABEL).is_none()
     }
 }
 

@@ -28,7 +28,7 @@ async fn fetch_all(master: &Master) -> client::Result<Outages> {
 }
 
 /// Like [`fetch_all`], but empty after one cheap request if all agents answer, even if some are deactivated.
-async fn fetch_down(master: &Master) -> client::Result<Outages> {
+pub async fn fetch_down(master: &Master) -> client::Result<Outages> {
     if list_down(master).await?.is_empty() {
         return Ok(Outages::default());
     }

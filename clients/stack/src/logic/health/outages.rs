@@ -6,10 +6,12 @@ use std::fmt;
 
 use api::definition::{AppDefinition, Definition};
 use api::labels::INSTANCES_LABEL;
+use client::stack_apps::service_name;
 use client::text::visible;
-use client::{AgentList, App};
+use client::{AgentList, App, History};
 use model::overview::OverlayNetwork;
 use model::replicas::for_replica;
+use model::services::STACK_LABEL;
 use model::volumes::{VolumeList, VolumeRecord};
 
 /// Why an agent starts no tasks.
@@ -138,16 +140,42 @@ impl Outages {
             return None;
         }
 
-        let definition = definition_of(app);
-        let replicas = 1..=u32::try_from(app.instances.max(1)).unwrap_or(1);
+        let is_in_use =
+            |agent: &String| app.tasks.iter().any(|task| task.slave_id == *agent && task.is_running());
+        self.find_home(&definition_of(app), u32::try_from(app.instances.max(1)).unwrap_or(1), &is_in_use)
+    }
+
+    /// The agent that is down and holds back a job: it has the active run, or the queued one can't start without it.
+    pub fn find_for_job(&self, job: &Definition, history: &History) -> Option<Blocker> {
+        let running = history.runs.iter().find(|run| run.outcome == "running");
+        let Some(task) = running.and_then(|run| run.task.as_ref()) else {
+            let home = history.waiting.as_ref().and_then(|_| self.find_home(job, 1, &|_| false));
+            return home.filter(|home| home.absence != Absence::Closed);
+        };
+
+        let stack = job.label(STACK_LABEL).unwrap_or_default();
+        let alternative = format!(
+            "if you are sure that the run has ended, give it up with `tepui compose -p {stack} stop {}`",
+            service_name(stack, job.id())
+        );
+        let agent = self.absent.get(&task.agent).filter(|agent| agent.absence != Absence::Closed)?;
+        Some(agent.blocker(", and may still run it", &alternative))
+    }
+
+    /// The absent agent that has the volumes of one of these replicas, or to which the workload is pinned.
+    fn find_home(
+        &self,
+        definition: &Definition,
+        replica_count: u32,
+        is_in_use: &dyn Fn(&String) -> bool,
+    ) -> Option<Blocker> {
+        let replicas = 1..=replica_count;
         let mut paths = BTreeSet::new();
         for path in definition.named_volumes() {
             paths.extend(replicas.clone().map(|replica| for_replica(&path, replica)));
         }
 
         // A closed agent is not in the way of a replica that runs there.
-        let is_in_use =
-            |agent: &String| app.tasks.iter().any(|task| task.slave_id == *agent && task.is_running());
         let unusable = |id: &String| {
             self.absent.get(id).filter(|agent| agent.absence != Absence::Closed || !is_in_use(id))
         };
@@ -291,6 +319,29 @@ mod tests {
         };
 
         assert_eq!(["silent", "lost", "closed"].map(is_blocked), [true, false, false]);
+    }
+
+    #[test]
+    fn a_job_is_held_back_by_the_agent_of_its_run_or_of_its_volume() {
+        let job = Definition::of_job(&json!({
+            "name": "shop-migrate", "group": "/shop", "labels": {STACK_LABEL: "shop"},
+            "container": {"volumes": [{"external": {"name": "/shop/data"}}]},
+        }));
+        let find = |holder: &str, history: Value| outages(&[holder]).find_for_job(&job, &view(&history));
+        let run =
+            |outcome: &str, agent: &str| json!({"runs": [{"outcome": outcome, "task": {"agent": agent}}]});
+        let queued = || json!({"waiting": {"since": "1"}});
+
+        let lost = find("open", run("running", "lost")).unwrap();
+        assert!(lost.absence == Absence::Lost && lost.cause.starts_with("its agent lost doesn't answer"));
+        assert!(lost.remedy.ends_with("`tepui compose -p shop stop migrate`"), "{lost}");
+        assert_eq!(find("open", run("running", "silent")).unwrap().absence, Absence::Silent);
+        assert!(find("lost", queued()).unwrap().cause.ends_with("/shop/data"));
+
+        for history in [run("running", "open"), run("running", "closed"), run("lost", "lost")] {
+            assert!(find("lost", history.clone()).is_none(), "{history}");
+        }
+        assert!(find("open", queued()).is_none() && find("closed", queued()).is_none());
     }
 
     #[test]
