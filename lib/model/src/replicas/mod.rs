@@ -7,7 +7,10 @@ pub use records::{
     AgentStanding, CHANNEL, Declaration, MAX_PER_MESSAGE, Need, Replica, ReplicaKey, ReplicaRecord,
     ReplicaState, ReplicaUpdate, Slot, Want,
 };
-pub use volumes::{for_replica, is_of_app, mount_point, replica_of, volume_path, without_replica};
+pub use volumes::{
+    for_replica, is_of_app, is_per_replica, mount_point, mounted_volume, replica_of, volume_path,
+    without_replica,
+};
 
 /// Label of an app, `true` if its replicas keep their root filesystems from one task to the next.
 pub const KEPT_ROOT_LABEL: &str = "tepui.kept_root";

@@ -42,7 +42,19 @@ pub fn is_of_app(volume: &str, app: &str) -> bool {
     replica_of(volume).is_some() && volume.starts_with(&prefix_of(app))
 }
 
-/// The volume that a replica mounts in place of the one in its definition.
+/// Whether each replica of an app has its own of a volume in its definition. Those of another service, which it has by
+/// `volumes_from`, are the same for all its replicas.
+pub fn is_per_replica(volume: &str, app: &str) -> bool {
+    let name = |path: &str| format!("/{}", path.rsplit('/').next().unwrap_or_default());
+    is_of_app(&name(volume), &name(app))
+}
+
+/// The volume that a replica of an app mounts in place of the one in its definition.
+pub fn mounted_volume(volume: &str, app: &str, replica: u32) -> String {
+    if is_per_replica(volume, app) { for_replica(volume, replica) } else { volume.to_owned() }
+}
+
+/// The counterpart of the first replica's volume for another replica.
 pub fn for_replica(volume: &str, replica: u32) -> String {
     match volume.strip_suffix(".1") {
         Some(stem) if replica_of(volume).is_some() => format!("{stem}.{replica}"),
@@ -84,6 +96,14 @@ mod tests {
         let targets = ["/a/b", "/a.b", "/a_b", "/aüb", &long, &long[1..]];
         let paths = targets.map(|target| volume_path(&long, target).parse::<VolumePath>().unwrap());
         assert_eq!(BTreeSet::from(paths).len(), targets.len());
+    }
+
+    #[test]
+    fn all_replicas_mount_the_same_volume_of_another_service() {
+        for volume in ["/shop/anon.db_data.1", "shop/anon.db_data.1"] {
+            assert_eq!(mounted_volume(volume, "/shop/db", 2), volume.replace(".1", ".2"));
+            assert_eq!(mounted_volume(volume, "/shop/backup", 2), volume);
+        }
     }
 
     #[test]
