@@ -12,7 +12,7 @@ use wire::v1::linux_info::IpcMode;
 
 use super::hooks::{Hook, HookKind};
 use super::values::{self, ExtraHost};
-use super::{DeviceOption, RunOptions, mounts, option_name, unsupported};
+use super::{DeviceOption, NetworkOwner, RunOptions, mounts, option_name, unsupported};
 use crate::size::parse_bytes_or_number;
 
 /// Maximum length of a value in bytes, except for hooks and the options of [`RunOptions`].
@@ -68,6 +68,8 @@ pub struct Parameters {
     pub network: Option<String>,
     /// `ip`, which the master resolves as well.
     pub ip: Option<IpAddr>,
+    /// `network-of`, which Docker lacks.
+    pub network_owner: Option<NetworkOwner>,
     /// Options for name resolution.
     pub names: NameResolution,
     /// Options for cgroup limits.
@@ -390,6 +392,10 @@ impl Parameters {
                 let network = values::word(parameter.value).filter(|name| !name.contains(':'));
                 self.network =
                     Some(parameter.expect(network, "host, bridge, none or the name of a network")?);
+            }
+            NetworkOwner::PARAMETER => {
+                let owner = NetworkOwner::parse(parameter.value);
+                self.network_owner = Some(parameter.expect(owner, "the id of an app, such as /shop/vpn")?);
             }
             "ip" => self.ip = Some(address()?),
             "dns" => parameter.push(&mut names.servers, address()?)?,

@@ -298,6 +298,8 @@ impl Restrictions<'_> {
             // The master converts these to fields before it checks a launch, and agents refuse them.
             network: _,
             ip: _,
+            // Agents hold that task to this policy too.
+            network_owner: _,
             // These affect only the container, or restrict it.
             entrypoint: _,
             groups: _,
