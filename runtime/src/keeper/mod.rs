@@ -44,6 +44,7 @@ mod hooks;
 mod input;
 mod join;
 mod log;
+mod network_owner;
 mod output;
 mod output_segments;
 pub(crate) mod output_times;
@@ -51,6 +52,7 @@ mod sessions;
 
 use clients::Clients;
 use event_loop::EventLoop;
+use network_owner::NetworkOwner;
 
 /// How long the keeper waits for slow callers before it exits.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -182,19 +184,29 @@ fn supervise(
     clients: &mut Clients,
 ) -> Result<(ContainerOutcome, Option<File>), Failure> {
     let signals = linux::watch_signals().or_failure(Stage::Prepare, "the keeper can't watch for signals")?;
+    let joined = request.spec.isolation.network.parent().cloned();
     let parents = parents::open(&mut request)?;
+    let mut owner = None;
+    if request.spec.ends_with_network_owner
+        && let Some(id) = joined
+    {
+        let what = format_args!("can't use the network of {id} (has it exited?)");
+        owner = Some(NetworkOwner::open(&id, &request).or_failure(Stage::Prepare, what)?);
+    }
+
     // Held until the container has exited.
     let hooks = network::open_hooks(plugin, &request.spec.isolation.network)?;
     // The keeper's descriptors, which the container's first process has to close.
     let mut keeper_fds = clients.numbers();
     keeper_fds.push(signals.as_raw_fd());
     keeper_fds.extend(hooks.iter().flat_map(|hooks| hooks.descriptors()).map(AsRawFd::as_raw_fd));
+    keeper_fds.extend(owner.iter().flat_map(NetworkOwner::descriptors));
     let builder = first_process::spawn(&request, parents, cgroups, hooks.as_deref(), &keeper_fds)?;
     // The builder has its own copy of the volumes. Drop this one, as it may contain secrets.
     request.spec.volumes.clear();
     let (layout, root) = (request.layout, request.config.cgroups_root);
     let delayed_steps = Box::new(move || finish_setup(&layout, &root));
-    Ok(EventLoop::new(builder, cgroups, clients, &signals, request.spec, delayed_steps).run())
+    Ok(EventLoop::new(builder, cgroups, clients, &signals, request.spec, delayed_steps).run(owner))
 }
 
 /// Steps that are delayed until the container has started, so that a short command never waits for them.

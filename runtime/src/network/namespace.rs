@@ -64,7 +64,7 @@ pub(super) fn initialize() -> io::Result<()> {
         // Older kernels lack some of them.
         let _ = fs::write(format!("/proc/sys/net/ipv4/{name}"), value);
     }
-    linux::set_loopback_up()
+    linux::set_interface("lo", true)
 }
 
 /// Calls a function on a thread of its own, whose namespaces it may change.

@@ -98,9 +98,10 @@ fn sysctl(spec: &ContainerSpec, name: &str) -> Result<(), Failure> {
         .any(|prefix| path.starts_with(prefix));
     let (kind, has_private_namespace) = match path.as_str() {
         _ if is_ipc => ("IPC", isolation.ipc && spec.shares_ipc_with.is_none()),
-        _ if path.starts_with("net/") => {
-            ("network", matches!(isolation.network, Network::None | Network::Attached(_)))
-        }
+        _ if path.starts_with("net/") => match isolation.network {
+            Network::Container(_) => ("network", spec.ends_with_network_owner),
+            _ => ("network", isolation.network != Network::Host),
+        },
         "kernel/domainname" => ("UTS", isolation.uts && isolation.network.parent().is_none()),
         _ => return Err(refused(format!("the sysctl {name} would change the whole host"))),
     };

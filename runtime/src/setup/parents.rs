@@ -2,7 +2,7 @@
 //!
 //! A parent can end at any moment, and other processes can then get its pids. So the keeper opens the parent's first
 //! process as a descriptor, and verifies afterwards which process that is. The builder joins through the descriptor: if
-//! the parent has exited by then, the start fails. A later exit of the parent doesn't affect the container.
+//! the parent has exited by then, the start fails. A later exit of the parent affects only a container that asks for it.
 //!
 //! `/dev/shm` and the files for name resolution are shared as mounts. Linux copies a mount only within its own mount
 //! namespace, so the builder enters that of the parent for a moment, where the parent's processes may have changed any

@@ -198,6 +198,10 @@ pub struct ContainerSpec {
     /// the host's, this one does as well.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shares_pids_with: Option<ContainerId>,
+    /// When the container whose network it uses exits, that network is disconnected, and this container is killed. It may
+    /// set that network's sysctls.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ends_with_network_owner: bool,
     /// The System V IPC, POSIX queues and `/dev/shm` are those of this container of the same runtime, whatever
     /// `isolation` says. If that uses the host's, this one does as well.
     #[serde(default)]
@@ -341,6 +345,7 @@ impl ContainerSpec {
             isolation: Isolation::default(),
             seccomp_profile: None,
             shares_pids_with: None,
+            ends_with_network_owner: false,
             shares_ipc_with: None,
             shares_limits_with: None,
             user_namespace: None,

@@ -93,6 +93,28 @@ fn containers_in_one_network_reach_each_other_but_not_the_hosts_loopback() {
 
 #[test]
 #[ignore = "needs root"]
+fn a_bound_container_is_disconnected_and_stopped_when_its_network_owner_exits() {
+    let world = world();
+    let owner = parent(&world, "vpn");
+    let owner_keeper = world.start(&owner);
+    let pid = world.connect(&owner.id).wait_started().unwrap().pid;
+    let setup = "ip link add out type veth peer name far && ip link set out up";
+    let mut enter = std::process::Command::new("nsenter");
+    assert!(enter.args(["-n", "-t", &pid.to_string(), "sh", "-c", setup]).status().unwrap().success());
+
+    let script = "state() { cat /sys/class/net/out/flags; }; trap 'state; exit 0' TERM; state; while :; do sleep 1; done";
+    let mut spec = child(&world, "guest", &owner, script);
+    spec.ends_with_network_owner = true;
+    let guest = world.start(&spec);
+    eventually("the guest runs", || !world.stdout("guest").is_empty());
+
+    end(&world, owner_keeper);
+    // The lowest bit says that the interface is up.
+    assert_eq!(finish(&world, guest), "0x1003\n0x1002\n");
+}
+
+#[test]
+#[ignore = "needs root"]
 fn hostname_and_dns_files_follow_the_shared_network() {
     let world = world();
     let hosts = world.path("hosts");

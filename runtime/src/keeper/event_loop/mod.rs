@@ -16,6 +16,7 @@ use super::exit_status::{exec_failed, exit_of, init_failed};
 use super::first_process::StartingContainer;
 use super::hooks::Hooks;
 use super::input::Input;
+use super::network_owner::NetworkOwner;
 use super::output::OutputFiles;
 use super::sessions::Sessions;
 use super::unix_ms;
@@ -38,6 +39,7 @@ mod start;
 /// Event sources of the loop.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Wake {
+    NetworkOwner,
     Start,
     FirstProcess,
     Report,
@@ -66,6 +68,8 @@ pub(crate) struct EventLoop<'a> {
     pending: Option<ContainerSpec>,
     /// The data of the running container, from then on.
     container: Option<RunningContainer>,
+    /// Until it has exited.
+    network_owner: Option<NetworkOwner>,
     sessions: Sessions,
     checks: Checks,
     post_start: Hooks,
@@ -146,6 +150,7 @@ impl<'a> EventLoop<'a> {
             group_kill: group_kill::GroupKill::default(),
             pending: Some(spec),
             container: None,
+            network_owner: None,
             sessions: Sessions::default(),
             pause: None,
             time_paused: Duration::ZERO,
@@ -165,7 +170,8 @@ impl<'a> EventLoop<'a> {
     ///
     /// The last process that leaves a mount namespace waits for a grace period of RCU. While the keeper has the
     /// namespace open, PID 1 exits without that wait, and the keeper can report the exit first.
-    pub(crate) fn run(mut self) -> (ContainerOutcome, Option<File>) {
+    pub(crate) fn run(mut self, network_owner: Option<NetworkOwner>) -> (ContainerOutcome, Option<File>) {
+        self.network_owner = network_owner;
         (self.handle_events(), self.mounts)
     }
 
@@ -173,6 +179,7 @@ impl<'a> EventLoop<'a> {
         loop {
             for wake in self.wait() {
                 match wake {
+                    Wake::NetworkOwner => self.on_exit_of_network_owner(),
                     Wake::FirstProcess => return self.on_exit(),
                     Wake::Report => self.read_reports(),
                     Wake::Signals => self.read_signals(),
@@ -217,6 +224,9 @@ impl<'a> EventLoop<'a> {
             fds.push(PollFd::from_borrowed_fd(fd, interest));
         };
 
+        if let Some(owner) = &self.network_owner {
+            watch(Wake::NetworkOwner, owner.process.as_fd(), PollFlags::IN);
+        }
         if let Some(start) = &self.start {
             // Until the first process has executed the init, only the handshake matters.
             watch(Wake::Start, start.stream.as_fd(), PollFlags::IN);
@@ -333,6 +343,17 @@ impl<'a> EventLoop<'a> {
         self.step(Event::Gone);
         // The status is unknown only if another part of the keeper has reaped the process, which has certainly exited.
         self.outcome(self.exit.map_or(Exit::Signal(libc::SIGKILL), |status| exit_of(status.as_raw())))
+    }
+
+    /// Stops the container. It gets its grace period only once it can reach nothing.
+    fn on_exit_of_network_owner(&mut self) {
+        let Some(owner) = self.network_owner.take() else { return };
+        let mut grace = self.grace;
+        if let Err(error) = owner.disconnect() {
+            tracing::warn!(%error, "the network of the container that has exited can't be disconnected");
+            grace = Duration::ZERO;
+        }
+        self.step(Event::Kill { grace });
     }
 
     /// Passes an event to the lifecycle, and executes the resulting effects.

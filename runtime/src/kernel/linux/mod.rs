@@ -11,7 +11,7 @@ mod users;
 const CLONE_INTO_CGROUP: u64 = 0x2_0000_0000;
 
 pub(crate) use mounts::{Linux, change_root};
-pub(crate) use namespaces::{create_namespaces, set_loopback_up};
+pub(crate) use namespaces::{create_namespaces, set_interface};
 pub(crate) use users::{enter_user_namespace, id_map_without_root, set_groups, user_namespace};
 
 /// The side of a fork.

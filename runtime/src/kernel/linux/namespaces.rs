@@ -20,13 +20,15 @@ pub(crate) fn create_namespaces(kinds: CloneFlags) -> io::Result<()> {
     )
 }
 
-/// Brings up the loopback interface of the calling thread's network namespace.
-pub(crate) fn set_loopback_up() -> io::Result<()> {
+/// Brings an interface of the calling thread's network namespace up, or takes it down.
+pub(crate) fn set_interface(name: &str, is_up: bool) -> io::Result<()> {
     let socket = socket_with(AddressFamily::INET, SocketType::DGRAM, SocketFlags::CLOEXEC, None)?;
     // SAFETY: an `ifreq` consists of numbers and raw pointers, for which zero is valid.
     let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
-    request.ifr_name[..2].copy_from_slice(&b"lo".map(|byte| libc::c_char::from_ne_bytes([byte])));
-    request.ifr_ifru.ifru_flags = libc::IFF_UP as libc::c_short;
+    for (place, byte) in request.ifr_name[..libc::IFNAMSIZ - 1].iter_mut().zip(name.bytes()) {
+        *place = libc::c_char::from_ne_bytes([byte]);
+    }
+    request.ifr_ifru.ifru_flags = if is_up { libc::IFF_UP as libc::c_short } else { 0 };
     // SAFETY: `SIOCSIFFLAGS` reads one `ifreq`, which outlives the call.
     super::check(unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCSIFFLAGS as _, &raw const request) })
         .map(drop)
