@@ -106,6 +106,7 @@ impl State {
             resources: Resources::from_wire(&task.resources).unwrap_or_default(),
             grace: DEFAULT_GRACE,
             epoch: 0,
+            joined_network: None,
         };
 
         let owner = Owner::Client(Arc::new(ClientContainer { run, task: Some(task) }));

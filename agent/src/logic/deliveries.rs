@@ -59,6 +59,8 @@ impl State {
 
     /// Builds the launch of a command task, the first of `tasks`, and marks the task as launching.
     fn launch_of_command(&mut self, run: &RunId, tasks: &[LaunchKey]) -> Option<Launch> {
+        let joined_network =
+            self.network_for(self.frameworks.get(&run.framework)?.tasks.get(tasks.first()?)?);
         let framework = self.frameworks.get_mut(&run.framework)?;
         let task = Arc::make_mut(framework.tasks.get_mut(tasks.first()?)?);
         task.stage = Stage::Launching;
@@ -70,6 +72,7 @@ impl State {
             resources: task.resources.clone(),
             grace: grace_of(&task.info, &self.settings),
             epoch: task.epoch,
+            joined_network,
         })
     }
 
@@ -93,7 +96,16 @@ impl State {
             ExecutorKind::Default(info) => Program::Shared(info.clone()),
         };
         let grace = executor.shutdown_grace(grace);
-        Some(Launch { run: executor.run.clone(), framework, paths, program, resources, grace, epoch })
+        Some(Launch {
+            run: executor.run.clone(),
+            framework,
+            paths,
+            program,
+            resources,
+            grace,
+            epoch,
+            joined_network: None,
+        })
     }
 
     /// Pops the front of an executor's queue if it can be delivered. Terminated tasks are left out. Other tasks wait
@@ -187,6 +199,7 @@ impl State {
             resources: task.resources.clone(),
             grace,
             epoch: task.epoch,
+            joined_network: None,
         };
         // The task's launch id is also the id of its container.
         self.add_container(&key.1.1, Some(&parent.container), Owner::Task(key.clone()));

@@ -218,6 +218,15 @@ pub struct Launch {
     pub grace: Duration,
     /// Epoch of the master that sent the task.
     pub epoch: u64,
+    /// Set for a command task with the parameter `network-of`.
+    pub joined_network: Option<JoinedNetwork>,
+}
+
+/// The running task whose network namespace another one uses.
+#[derive(Clone, PartialEq, Debug)]
+pub struct JoinedNetwork {
+    pub container: ContainerId,
+    pub task: Arc<v1::TaskInfo>,
 }
 
 /// The task whose command runs in a recovered container.

@@ -98,12 +98,14 @@ impl State {
         self.deadlines.extend(deadline.map(|at| (at, run)));
     }
 
-    /// Kills executors that took too long to subscribe or to exit.
+    /// Kills executors that took too long to subscribe or to exit, and drops tasks whose network never came.
     pub(super) fn check_deadlines(&mut self) {
         while let Some((at, run)) = self.deadlines.first().cloned().filter(|(at, _)| *at <= self.now) {
             self.deadlines.pop_first();
             // The entry is stale if the executor's deadline has changed since.
-            if self.executor(&run).is_some_and(|executor| executor.deadline == Some(at)) {
+            if self.executor(&run).is_some_and(|executor| executor.deadline == Some(at))
+                && !self.drop_waiting_guest(&run)
+            {
                 self.kill_executor(&run);
             }
         }

@@ -72,7 +72,9 @@ impl State {
                 || self.lacks(&key, &needed)
                 || self.is_in_use(&needed, &key)
                 || self.awaits_writer(task)
+                || self.awaits_network(task)
         });
+        self.limit_wait_for_owner(run);
         if is_held {
             self.held.runs.insert(executor.run.clone());
         }

@@ -69,10 +69,22 @@ impl State {
     /// Kills the container of a launched task. A task without its own container is killed through its custom executor.
     fn kill_delivered(&mut self, key: &TaskKey) {
         let Some(task) = self.task(key).cloned() else { return };
-        let Some(container) = task.container.clone() else { return self.send_kill(key) };
+        if task.container.is_none() {
+            return self.send_kill(key);
+        }
+
         if task.stage == Stage::Running {
             self.report_killing(key);
         }
+        if !self.kill_guests(key) {
+            self.signal_container(key);
+        }
+    }
+
+    /// Begins the grace period of a task that is to be killed.
+    pub(super) fn signal_container(&mut self, key: &TaskKey) {
+        let Some(task) = self.task(key) else { return };
+        let Some(container) = task.container.clone() else { return };
         let requested_grace = task.kill.as_ref().and_then(|kill| kill.grace);
         let grace = requested_grace.unwrap_or_else(|| grace_of(&task.info, &self.settings));
         self.effects.push(Effect::Kill { container, grace });

@@ -36,6 +36,7 @@ mod reconfiguration;
 mod recovery;
 pub mod registration;
 mod report;
+mod shared_networks;
 pub mod shortages;
 mod shutdown;
 pub mod state;
@@ -62,7 +63,7 @@ use wire::link::from_agent;
 pub use clients::{ClientLaunch, ClientLaunchError};
 pub use containers::{Container, Ending, nested_id};
 pub use counts::Counts;
-pub use effect::{Effect, Launch, Program, RunId, RunName, RunningTask, SandboxName, Write};
+pub use effect::{Effect, JoinedNetwork, Launch, Program, RunId, RunName, RunningTask, SandboxName, Write};
 pub use event::{
     ConnectionId, ContainerExit, ContainerState, Event, ExitStatus, KillCause, LaunchFailure,
     LaunchFailureKind, LinkId, Recovered, RecoveredFramework, RecoveredRun, RecoveredTask, RecoveredUpdate,
@@ -96,6 +97,7 @@ impl State {
             effects: Vec::new(),
             operations: operations::Operations::new(settings.total.clone()),
             held: Default::default(),
+            stopping_owners: BTreeMap::new(),
             settings: Arc::new(settings),
             acls: None,
             random: SeededRng::new(seed),
@@ -199,6 +201,7 @@ impl State {
     /// Runs all timers that are due.
     fn tick(&mut self) {
         self.check_registration();
+        self.resume_kills_of_owners();
         self.resume_held_tasks();
         self.check_deadlines();
         self.check_leftovers();

@@ -354,6 +354,8 @@ pub struct State {
     pub(super) unsent_ends: Vec<link::ExecutorEnded>,
     pub(super) operations: Operations,
     pub(super) held: HeldTasks,
+    /// The tasks whose kill waits for these guests in their network.
+    pub(super) stopping_owners: BTreeMap<TaskKey, Vec<TaskKey>>,
     pub(super) streams: BTreeMap<TaskKey, UpdateStream>,
     pub(super) tickets: BTreeMap<Ticket, AfterCheckpoint>,
     pub(super) next_ticket: u64,

@@ -306,7 +306,14 @@ impl State {
 
         // Mesos: a command that exits by itself after the kill was requested counts as killed.
         let killed = exit.killed.or(was_killed.then_some(KillCause::Requested));
-        Some(status::of_exit(ContainerExit { killed, ..exit }, &task.info, &task.resources))
+        let mut draft = status::of_exit(ContainerExit { killed, ..exit }, &task.info, &task.resources);
+        if let Some(owner) = self.departed_owner(task)
+            && let Some(message) = &mut draft.message
+            && draft.state == TaskState::Killed
+        {
+            *message = format!("{message}: it stops with {owner}, whose network it uses");
+        }
+        Some(draft)
     }
 
     /// Reports tasks that the master expects here and that never arrived.

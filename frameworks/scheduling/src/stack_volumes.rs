@@ -1,20 +1,34 @@
-//! Applies [the ownership rule](model::volumes::OwnedVolume) to a definition that a client submits.
+//! Applies [the ownership rule](model::volumes::OwnedVolume) to a definition that a client submits, and its
+//! counterpart for a network namespace.
 
 use std::time::Duration;
 
 use http::StatusCode;
+use model::docker::NetworkOwner;
 use model::named_volumes::VolumePath;
 use model::stacks::StackList;
 use model::volumes::OwnedVolume;
 use security::access::{Action, Object, Path, Rights};
 use wire::query::encode;
 
+use crate::container::Parameter;
 use crate::{ApiError, MasterClient};
 
 const MASTER_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub fn may_edit(rights: &Rights, path: &str) -> bool {
     rights.may(Action::EditApp, &Object::at(Path::of(path)))
+}
+
+/// Refuses Docker parameters that join the network of an app that the client may not edit.
+pub fn require_network_owner(rights: &Rights, parameters: &[Parameter]) -> Result<(), ApiError> {
+    match NetworkOwner::find(parameters.iter().map(Parameter::as_pair)) {
+        Some(NetworkOwner { app, .. }) if !may_edit(rights, &app) => {
+            let why = format!("using the network of {app} needs the role edit at {app}");
+            Err(ApiError::new(StatusCode::FORBIDDEN, why))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Refuses the `requested` volumes that a stack owns. Those that the `deployed` definition has stay shared.

@@ -1,5 +1,6 @@
 //! Permissions of schedulers and operators. The checks are here, where the calls of all protocols arrive.
 
+use model::docker::NetworkOwner;
 use model::{FrameworkId, Role};
 use security::Caller;
 use security::access::{Action, Denied, Object, Path, Rights, Subject};
@@ -136,10 +137,12 @@ pub(super) fn check_launch(context: LaunchContext<'_>, task: &v1::TaskInfo) -> R
 
     // The framework may have lost its rights for the role since it subscribed.
     let role_path = Path::of_role(offer.role.as_str(), info.principal.as_deref());
+    // A task in another one's network reaches that task's loopback interface and traffic.
+    let network_owner = NetworkOwner::of(task.container.as_ref()).map(|owner| Path::of(&owner.app));
     for user in [task_user].into_iter().chain(executor_command.map(|_| executor_user)) {
         let require =
             |at: &Path| state.policy.require(&subject, Action::RunTask, &Object::user(user, at.clone()));
-        if let Err(denied) = require(&path).and_then(|()| require(&role_path)) {
+        if let Err(denied) = [&path, &role_path].into_iter().chain(&network_owner).try_for_each(require) {
             // Mesos: same message.
             let text = format!(
                 "Principal '{}' no authorized to launch task {} of framework {} under user '{user}'",

@@ -15,6 +15,7 @@ mod recorded;
 mod recovery;
 mod registration;
 mod replay;
+mod shared_networks;
 mod started_tasks;
 mod stored_logs;
 mod tasks;

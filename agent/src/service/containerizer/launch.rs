@@ -65,6 +65,17 @@ pub(super) async fn launch(
         // Mesos: a container with its own network has its id as the default host name.
         spec.hostname.get_or_insert_with(|| start.container().to_string());
     }
+    if let Some(joined) = &start.launch.joined_network {
+        spec.ends_with_network_owner = true;
+        // Docker: it has the other container's host name.
+        spec.hostname = None;
+        let owner = parameters::apply(&joined.task).map_err(invalid)?;
+        if let Some(hostname) = owner.container.and_then(|container| container.hostname)
+            && spec.env.iter().all(|(name, _)| name != "HOSTNAME")
+        {
+            spec.env.push(("HOSTNAME".to_owned(), hostname));
+        }
+    }
     spec.keeps_rootfs = start.launch.kept_root().is_some();
     spec.device_edits = edits.devices;
     add_mounts(&mut spec, mounts, is_service);

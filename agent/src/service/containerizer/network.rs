@@ -3,10 +3,12 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use model::docker::NetworkOwner;
 use model::{ContainerId, error_chain};
 use network::{Error, NetworkManager, Request};
 use runtime::Runtime;
 use wire::v1;
+use wire::v1::container_info::docker_info::Network as DockerNetwork;
 
 use super::outcome::{failed, invalid, killed};
 use super::start::Start;
@@ -46,10 +48,11 @@ pub(super) fn request<'a>(config: &Config, start: &'a Start) -> Request<'a> {
     // executors apart. And a workload policy may block the agent's port, now or later.
     let needs_socket =
         !config.executors.needs_token || config.listen.ip.is_loopback() || restrictions.is_some();
+    let owner = start.launch.joined_network.as_ref().map(|joined| joined.container.clone());
     Request {
         container: start.container(),
-        parent: start.launch.parent().map(|parent| parent.container().clone()),
-        info: start.task.container.as_ref(),
+        info: if owner.is_some() { None } else { start.task.container.as_ref() },
+        parent: owner.or_else(|| start.launch.parent().map(|parent| parent.container().clone())),
         labels: start.task.labels.as_ref(),
         resources: &start.launch.resources,
         path: &start.confinement.path,
@@ -57,6 +60,30 @@ pub(super) fn request<'a>(config: &Config, start: &'a Start) -> Request<'a> {
         has_executor,
         needs_socket: has_executor && needs_socket,
     }
+}
+
+/// Refuses the parameter `network-of` unless the container gets that network, and no other. The task that has the network
+/// must satisfy this container's policy too: it may be older than that policy, or have another one.
+pub(super) fn check_joined(start: &Start) -> Result<(), String> {
+    let container = start.task.container.as_ref();
+    let Some(NetworkOwner { app, .. }) = NetworkOwner::of(container) else { return Ok(()) };
+    let Some(joined) = &start.launch.joined_network else {
+        return Err(format!(
+            "Only a command task below the same top-level path can use the network of {app}"
+        ));
+    };
+
+    let has_no_network = container.is_some_and(|container| {
+        let mode = container.docker.as_ref().map(v1::container_info::DockerInfo::network);
+        mode == Some(DockerNetwork::None) && container.network_infos.is_empty()
+    });
+    if !has_no_network {
+        return Err(format!("A task in the network of {app} needs the Docker parameter network=none"));
+    }
+
+    let Some(restrictions) = start.confinement.restrictions() else { return Ok(()) };
+    let checked = restrictions.check_container(joined.task.container.as_ref(), None);
+    checked.map_err(|why| format!("The task can't use the network of {app}: {why}"))
 }
 
 pub(super) fn failure(error: Error) -> LaunchFailure {

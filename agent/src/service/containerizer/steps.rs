@@ -112,6 +112,7 @@ impl Steps {
         devices::check(&policy::config_for(&self.config, &start.confinement).devices, start)
             .map_err(invalid)?;
         volumes::check(start).map_err(invalid)?;
+        network::check_joined(start).map_err(invalid)?;
         self.network
             .check(&network::request(&self.config, start))
             .map_err(|error| invalid(error_chain(&error)))?;
@@ -178,7 +179,10 @@ impl Steps {
 
         begin(Step::Network)?;
         let attachment = self.network.attach(&request, start.killed()).await.map_err(network::failure)?;
-        network::report_addresses(start.container(), attachment.infos, &start.reports);
+        // The addresses of a joined network lead to its owner's task alone.
+        if start.launch.joined_network.is_none() {
+            network::report_addresses(start.container(), attachment.infos, &start.reports);
+        }
 
         begin(Step::Launch)?;
         // As late as possible, since GPUs are scarce.

@@ -138,6 +138,9 @@ impl Api {
         admission.admit(&name, &mut definition, &body)?;
         scheduling::check_disk(|| admission.needs_room(&name, &definition))?;
 
+        if let Some(container) = &definition.spec.task.container {
+            stack_volumes::require_network_owner(&request.rights, &container.parameters)?;
+        }
         let may_edit = |path: &str| stack_volumes::may_edit(&request.rights, path);
         let requested_volumes = view.volumes_beyond_reach(&name, &definition.spec, &may_edit);
         let deployed = view.jobs.get(&name).map(|job| view.volumes_beyond_reach(&name, &job.spec, &may_edit));

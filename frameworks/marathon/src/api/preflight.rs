@@ -228,7 +228,7 @@ impl Api {
         admitted.or_else(|refusal| request.check_change(change).and(Err(refusal)))
     }
 
-    /// Refuses new mounts of volumes whose stack the client may not edit.
+    /// Refuses new mounts of volumes whose stack the client may not edit, and the networks of such apps.
     pub(super) async fn check_stack_volumes(
         &self,
         request: &ApiRequest,
@@ -239,6 +239,11 @@ impl Api {
         // A client that may not make the change learns nothing about the volumes there.
         for (id, app) in change.apps.iter().filter(|(id, _)| may_edit(id.as_str())) {
             let Some(target) = &app.target else { continue };
+            if let Some(docker) = target.spec.docker() {
+                stack_volumes::require_network_owner(&request.rights, &docker.parameters)
+                    .map_err(|error| Refusal::from(error).about(id))?;
+            }
+
             let requested = view.volumes_beyond_reach(id, &target.spec, &may_edit);
             let deployed =
                 view.run_spec(id).map(|(_, goal)| view.volumes_beyond_reach(id, &goal.spec, &may_edit));

@@ -510,3 +510,18 @@ fn refusal_of_a_stack_names_its_remedy() {
     });
     assert!(in_stack.contains("run `tepui apply`") && in_stack.contains("rule beyond-quota"), "{in_stack}");
 }
+
+#[test]
+fn joining_a_network_namespace_needs_the_role_edit_at_its_owner() {
+    let mut master = Master::new();
+    master.subscribe("f", "anna", &["shop"]);
+    let mut join = |owner: &str| {
+        let parameters = json!([{"key": "network", "value": "none"}, {"key": "network-of", "value": owner}]);
+        let container = json!({"type": "DOCKER", "docker": {"image": "alpine", "parameters": parameters}});
+        master.launch(&["/shop/app"], |task| task["container"] = container)
+    };
+
+    assert_eq!(join("/shop/vpn"), "");
+    let refusal = join("/bank/vpn");
+    assert!(refusal.contains("no authorized to launch task"), "{refusal}");
+}

@@ -62,6 +62,7 @@ pub(in crate::service::containerizer) fn launch_of(program: Program, resources: 
         resources,
         grace: Duration::from_secs(3),
         epoch: 0,
+        joined_network: None,
     }
 }
 
