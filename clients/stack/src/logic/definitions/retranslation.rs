@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use api::definition::Definition;
-use api::labels::{EXISTING_PATHS_LABEL, FILLED_PATHS_LABEL};
+use api::labels::{EXISTING_PATHS_LABEL, FILLED_PATHS_LABEL, WORKER_LABEL};
 use compose::Project;
 use compose::stack::{Kind, Object};
 use compose::translate::ids;
@@ -212,9 +212,8 @@ fn is_lag(change: &FieldChange, deployed: &Definition, settings: &StackSettings)
         }
         _ => {
             let label = field.strip_prefix("labels.").unwrap_or_default();
-            [EXISTING_PATHS_LABEL, FILLED_PATHS_LABEL].contains(&label)
-                && old.is_null()
-                && is_listed("/bind-sources")
+            let is_for_binds = [EXISTING_PATHS_LABEL, FILLED_PATHS_LABEL].contains(&label);
+            old.is_null() && (label == WORKER_LABEL || (is_for_binds && is_listed("/bind-sources")))
         }
     }
 }
