@@ -90,6 +90,13 @@ fn unpack(site: &Site, archive: &Path) -> FreshHost {
 
     let server = boot_host(site, 1, archive);
     server.run(&format!("{TAR} -xzf {file} -C /var/lib/tepui --anchored --exclude=home"));
+
+    // The releases have deployed their services with this policy, although the files have none.
+    site.user.run("sed -i 's/^  db:/&\\n    restart: on-failure/' notes/compose.yaml");
+    if has_replicas(archive) {
+        server
+            .run(&format!("sed -i -E 's/^  (web|idle): [{{]/&restart: on-failure, /' {DIARY}/compose.yaml"));
+    }
     server
 }
 
@@ -312,7 +319,7 @@ fn a_server_opens_the_work_directory_of_each_release() {
         let before = tasks();
         assert_eq!(site.user.run("tepui apply -f notes"), "notes: up to date");
         assert_eq!(tasks(), before);
-        site.user.run("sed -i 's/^  db:/&\\n    restart: on-failure:3/' notes/compose.yaml");
+        site.user.run("sed -i 's/restart: on-failure/&:3/' notes/compose.yaml");
         assert!(site.user.try_run("tepui diff -f notes").expect(1).stdout.contains("on-failure:3"));
         let mut agent = boot_host(&site, 2, &archive);
         agent.start(&format!("tepui agent --join={}", site.user.run("cat agent.token")));

@@ -19,7 +19,7 @@ const INTRODUCTION: &str = "\
 What tepui does with each key of the Compose specification. [Compose](compose.md) describes the keys that work, and the
 [differences from Docker](compose.md#differences-from-docker). `tepui apply --dry_run` reports the keys of your project.
 
-- **As on Docker** describes a key that you set. A default may differ: without `restart`, a service that fails is restarted.
+- **As on Docker** describes a key that you set. A default may differ: without `restart`, a server that fails is restarted.
 - A key with a **warning** or a **note** has no effect. `--strict` refuses warnings, and accepts notes.
 - A value that a service can't safely do without is a [**loss**](compose.md#refused-settings), and is refused.
 - A result covers the keys below that have no row. Empty values and Docker's defaults get no message.

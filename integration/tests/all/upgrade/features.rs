@@ -159,7 +159,7 @@ fn check_volume_backup(cluster: &Cluster<'_>) {
 /// A move stops the volume's app, so it has a stack of its own.
 fn deploy_moving_stack(cluster: &Cluster<'_>) {
     cluster.run("mkdir empty && tar -C empty -c . | tepui volume import /moving/data --to=a0");
-    let compose_file = "services: {app: {image: 'IMAGE', command: sleep 9999, volumes: [data:/data]}}\n\
+    let compose_file = "services: {app: {image: 'IMAGE', command: sleep 9999, restart: always, volumes: [data:/data]}}\n\
                         volumes: {data: }";
     apply_stack(cluster, "moving", compose_file);
 }
@@ -264,7 +264,7 @@ fn check_rollback(cluster: &Cluster<'_>) {
 
 fn deploy_replicas(cluster: &Cluster<'_>) {
     let compose_file = "services:
-  app: {image: 'IMAGE', command: sleep 9999, stop_grace_period: 1s, scale: 2}
+  app: {image: 'IMAGE', command: sleep 9999, stop_grace_period: 1s, restart: always, scale: 2}
   report: {image: 'IMAGE', command: echo report, x-tepui-schedule: '30 2 29 2 *'}";
     apply_stack(cluster, "drafts", compose_file);
 }

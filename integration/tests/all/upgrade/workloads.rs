@@ -47,6 +47,7 @@ const EARLIER_FILE: &str = "services:
     command: sleep 1000${EDIT:-}
     stop_grace_period: 1s
     stdin_open: true
+    restart: always
     networks: [front, back]
     volumes:
       - ${PWD}/earlier/spool:/spool
