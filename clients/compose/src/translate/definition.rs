@@ -19,7 +19,7 @@ use super::parameters::{self, Parameters};
 use super::ports::{Labels, Ports};
 use super::resources::Resources;
 use super::service::{Service, Services, scalar};
-use super::{anonymous, build, health, in_place, kept_root, keys, lifecycle, order, placement, schedule};
+use super::{anonymous, build, health, in_place, keys, lifecycle, order, placement, schedule};
 use crate::Node;
 use crate::stack::LABEL;
 
@@ -130,7 +130,8 @@ impl<'a> Workload<'a> {
             let aliases: Vec<&str> = self.aliases.iter().map(String::as_str).collect();
             labels.insert(ALIASES_LABEL.to_owned(), aliases.join(",").into());
         }
-        if kept_root::is_kept(self.service) {
+        // Docker Compose restarts the same container, whereas Swarm creates a new one for each task.
+        if !deploy::is_for_swarm(node) {
             labels.insert(KEPT_ROOT_LABEL.to_owned(), "true".into());
         }
 

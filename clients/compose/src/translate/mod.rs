@@ -14,7 +14,6 @@ mod hazard_tests;
 mod health;
 mod ignored_values;
 mod in_place;
-mod kept_root;
 mod keys;
 mod large_directory;
 mod lifecycle;
