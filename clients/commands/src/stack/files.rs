@@ -39,24 +39,8 @@ pub(crate) fn read(mut options: compose::Options, services: &[String]) -> Result
 
     let refuse = |problems| failed(invalid(problems));
     let Some(documents) = native_documents(&options).map_err(refuse)? else {
-        let load = |options: &compose::Options| compose::load(options).map_err(|problems| refuse(problems.0));
-        let mut project = load(&options)?;
-        // A named service is in an inactive profile. All profiles are loaded once to find out which to activate.
-        if services.iter().any(|name| project.disabled.contains(name)) {
-            let all_profiles = load(&compose::Options { profiles: vec!["*".to_owned()], ..options.clone() })?;
-            let wanted_services = services
-                .iter()
-                .filter_map(|name| all_profiles.services.get(name))
-                .chain(project.services.values());
-            options.profiles.extend(
-                wanted_services
-                    .flat_map(|node| node.list("profiles"))
-                    .filter_map(Node::as_str)
-                    .map(str::to_owned),
-            );
-            project = load(&options)?;
-        }
-
+        options.services = services.to_vec();
+        let mut project = compose::load(&options).map_err(|problems| refuse(problems.0))?;
         if project.services.is_empty() {
             let advice = if project.disabled.is_empty() { "" } else { " without a profile; give --profile" };
             return Err(failed(anyhow::anyhow!("the files define no service{advice}")));
