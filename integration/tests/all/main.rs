@@ -15,6 +15,7 @@ mod chronos_client;
 mod cli;
 mod clusters_on_one_host;
 mod compose_commands;
+mod compose_workers;
 mod console;
 mod container_attacks;
 mod container_networks;
