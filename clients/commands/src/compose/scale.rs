@@ -30,6 +30,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
             ..ServiceSelection::default()
         },
         uses_prebuilt: true,
+        keeps_images: true,
         wait: Wait::Running,
         ..Request::default()
     };

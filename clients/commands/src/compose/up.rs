@@ -133,6 +133,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         prune: matches.get_flag("remove_orphans"),
         rerun: true,
         uses_prebuilt: true,
+        keeps_images: false,
         decisive: match matches.get_one::<String>("exit_code_from") {
             Some(service) => Decisive::Service(service.clone()),
             None if awaits_failure || matches.get_flag("abort_on_container_exit") => Decisive::All,

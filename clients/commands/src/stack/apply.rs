@@ -92,6 +92,8 @@ pub struct Request {
     pub rerun: bool,
     /// Deploy what `compose build` has made.
     pub uses_prebuilt: bool,
+    /// Make `--no_build` the default.
+    pub keeps_images: bool,
     pub decisive: Decisive,
     pub wait: Wait,
     pub timeout: Option<std::time::Duration>,
@@ -110,6 +112,9 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
         Options { volumes: run_flags.volumes.get()?, selection, ..planning::read_options(flags)? };
     options.prune |= prune;
     options.decisive = request.decisive;
+    if request.keeps_images {
+        options.building.is_wanted.get_or_insert(false);
+    }
     if options.volumes && !options.prune {
         return Err(usage("--volumes destroys the data of what --prune removes; give both, or neither"));
     }
