@@ -124,7 +124,7 @@ const EQUIVALENTS: &[(&str, &str)] = &[
 
 const REBUILD: &str =
     "each change would be a deploy to the cluster; run `tepui compose up -d --build` after an edit";
-const NO_PAUSE: &str = "the cluster would go on sending requests to a frozen service, and count it as failed; use `stop`, or \
+const NO_PAUSE: &str = "the cluster would go on sending requests to a frozen service, and count it as failed; use `tepui compose stop`, or \
                         `tepui volume backup` for a consistent copy";
 
 /// The tip for an argument that belongs to another command, or that lacks its flag.

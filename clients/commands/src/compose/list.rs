@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use clap::{ArgMatches, Command};
+use clap::{Arg, ArgMatches, Command};
 use client::stack_apps::StackApps;
 use command_line::flags::Flags;
 use command_line::invocation::{CommandResult, finish};
@@ -10,6 +10,7 @@ use command_line::print::{self, TextTable, visible};
 use compose::Options;
 use compose::stack::LABEL;
 use model::stacks::{INTERRUPTED, StackRecord};
+use regex::Regex;
 use serde_json::{Value, json};
 use stack::Clients;
 
@@ -21,9 +22,15 @@ use super::{format_argument, is_json, redundant, switch, with_clients};
 pub(super) use super::ps::FLAGS;
 
 pub(super) fn describe(command: Command) -> Command {
+    let parse_filter = |filter: &str| {
+        let pattern = filter.strip_prefix("name=").ok_or("expected name=PATTERN")?;
+        Regex::new(pattern).map_err(|why| why.to_string())
+    };
+    let filter = Arg::new("filter").long("filter").value_name("name=PATTERN").value_parser(parse_filter);
     command
         .about("List the stacks of the cluster, including stopped ones; also `ls`")
         .args([switch("quiet", "Print only names").short('q'), format_argument()])
+        .arg(filter.help("List only the stacks whose names match this regular expression"))
         .args(redundant(["all"]).map(|all| all.short('a')))
 }
 
@@ -80,7 +87,11 @@ fn describe_result(record: &StackRecord, is_rolled_back: bool, now: f64) -> &'st
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches, _: &Options) -> CommandResult {
-    let rows = with_clients(flags, async |clients| rows(clients).await)?;
+    let mut rows = with_clients(flags, async |clients| rows(clients).await)?;
+    if let Some(pattern) = matches.get_one::<Regex>("filter") {
+        rows.retain(|[name, ..]| pattern.is_match(name));
+    }
+
     if matches.get_flag("quiet") {
         return finish(rows.iter().try_for_each(|[name, ..]| print::line(&visible(name))));
     }

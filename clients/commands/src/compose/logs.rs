@@ -16,7 +16,7 @@ use compose::Options;
 use stack::read::access::require_role;
 
 use super::project::Scope;
-use super::replica::replicas;
+use super::replica::{index_argument, replicas};
 use super::services::Services;
 use super::{earlier_logs, redundant, services_argument, switch};
 use crate::logs::follow::{End, Source, follow, print_each};
@@ -44,6 +44,7 @@ pub(super) fn describe(command: Command) -> Command {
              --until or --grep, it includes all instances whose logs are stored.",
         )
         .arg(no_prefix_argument())
+        .arg(index_argument().requires("service").conflicts_with_all(["since", "until", "grep"]))
         .args(redundant(["no_color"]))
         .arg(services_argument())
 }
@@ -57,6 +58,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         scope: Scope::read(matches, options)?,
         options: LogOptions::read(flags)?.merged(),
         has_prefix: !matches.get_flag("no_log_prefix"),
+        index: matches.get_one::<u16>("index").copied().map(usize::from),
         ..StackLogs::default()
     };
     let marathon = Connection::new(flags).marathon();
@@ -148,6 +150,8 @@ pub(crate) struct StackLogs {
     pub scope: Scope,
     pub options: LogOptions,
     pub has_prefix: bool,
+    /// The only replica whose output is printed.
+    pub index: Option<usize>,
     /// The ids of terminated tasks that `print` prints first, and `follow` leaves out.
     pub earlier: BTreeSet<String>,
 }
@@ -200,7 +204,12 @@ impl StackLogs {
             });
             for &task in tasks.iter().filter(|task| task.container_id().is_some()) {
                 let index = active.iter().find(|(_, replica)| replica.id == task.id).map(|(index, _)| *index);
-                let name = format!("{}-{}", visible(service), index.unwrap_or(1));
+                let number = index.unwrap_or(1);
+                if self.index.is_some_and(|wanted| wanted != number) {
+                    continue;
+                }
+
+                let name = format!("{}-{number}", visible(service));
                 let is_current =
                     index.is_some() || current_terminated.is_some_and(|current| current.id == task.id);
                 let prefix = self.has_prefix.then(|| format!("{name:width$} | "));
