@@ -109,9 +109,10 @@ see 'port after stop' get 3000
 see 'grace period' runs graceful
 see 'exec after stop' inside web true
 see 'mount of a run' compose run --rm -T --no-deps -v ./compose.yaml:/given:ro client head -n 1 /given </dev/null
-step run --rm -T --no-deps --service-ports --entrypoint sh web -c \
+step run --rm -T --no-deps --service-ports --use-aliases --entrypoint sh web -c \
     'echo one-off >/tmp/index.html; httpd -h /tmp; until [ -e /named/seen ]; do sleep 0.2; done' </dev/null &
 await 'port of a run' one-off get 3000
+await 'name of a run' one-off inside client 'timeout 3 wget -qO- web'
 step run --rm -T --no-deps -v named:/named client touch /named/seen </dev/null
 wait $!
 step start web worker

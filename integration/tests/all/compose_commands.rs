@@ -1,6 +1,8 @@
 //! The commands that runbooks and scripts use on a running Compose project, against a cluster of `tepui dev`.
 
 use std::fs;
+use std::os::unix::fs::chown;
+use std::path::PathBuf;
 
 use integration::client::get;
 use integration::images::busybox;
@@ -23,6 +25,17 @@ services:
     command: [sh, -c, 'cat /proc/sys/kernel/random/uuid']
     network_mode: host
     restart: "no"
+"#;
+
+const WITH_PROFILES: &str = r#"
+name: shop
+x-box: &box {image: IMAGE, command: sleep 999, network_mode: host, stop_signal: SIGKILL}
+services:
+  broker: *box
+  worker: {<<: *box, depends_on: {broker: {condition: service_started, restart: true}}}
+  proxy: {<<: *box, profiles: [https]}
+  passes: {<<: *box, profiles: [tests], command: "true"}
+  fails: {<<: *box, profiles: [tests], command: sh -c 'sleep 1; exit 7'}
 "#;
 
 #[track_caller]
@@ -50,6 +63,7 @@ fn runbook_commands_act_on_the_replicas_of_a_service() {
     compose("up -d", 0);
     eventually("both replicas have set their traps", || (count_in_logs("ready") == 2).then_some(()));
 
+    assert_eq!(compose("logs --index=2 app", 0).stdout, "app-2  | ready\n");
     assert_eq!(compose("exec -T app pwd", 0).stdout, "/\n");
     assert!(!compose("exec -T app true", 0).stderr.contains("older"));
     fs::write(file("conf/site"), "new").or_fail("site");
@@ -112,6 +126,95 @@ fn runbook_commands_act_on_the_replicas_of_a_service() {
 
     assert_replicas_keep_their_files(&compose);
     assert_project_runs_in_place(&dev, &image.name, &compose);
+}
+
+/// A cluster on which [`WITH_PROFILES`] runs, with the profile `https`.
+struct Shop {
+    dev: Dev,
+    _registry: Registry,
+}
+
+impl Shop {
+    #[track_caller]
+    fn start() -> Shop {
+        needs!("docker-registry", "skopeo");
+        let registry = Registry::start();
+        let image = registry.push("tools", &busybox());
+        let shop = Shop { dev: Dev::start(), _registry: registry };
+        fs::write(shop.file("compose.yaml"), WITH_PROFILES.replace("IMAGE", &image.name))
+            .or_fail("compose.yaml");
+        shop.compose("--compatibility --parallel=1 --profile=https up -d -y", 0);
+        shop
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        self.dev.env.dir().join(name)
+    }
+
+    /// The standard output of a Compose command.
+    #[track_caller]
+    fn compose(&self, line: &str, code: i32) -> String {
+        let mut words: Vec<&str> = line.split(' ').collect();
+        let master = format!("--master={}", self.dev.master);
+        words.insert(words.iter().position(|word| !word.starts_with('-')).or_fail("a verb") + 1, &master);
+        run(&self.dev, &format!("compose {}", words.join(" ")), code).stdout
+    }
+
+    #[track_caller]
+    fn running(&self) -> String {
+        self.compose("ps --filter=status=running --format={{.Name}}", 0).trim().replace('\n', " ")
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn stop_start_and_restart_choose_services_as_docker_compose_does() {
+    let shop = Shop::start();
+
+    shop.compose("stop", 0);
+    assert_eq!(shop.running(), "proxy-1");
+    shop.compose("start worker", 0);
+    assert_eq!(shop.running(), "broker-1 proxy-1 worker-1");
+
+    let worker = || shop.compose("ps -q worker", 0);
+    let first = worker();
+    shop.compose("restart --no-deps broker", 0);
+    assert_eq!(worker(), first);
+    shop.compose("restart broker", 0);
+    assert_ne!(worker(), first);
+
+    shop.compose("kill", 0);
+    assert_eq!(shop.running(), "proxy-1");
+    shop.compose("--project-name=shop stop", 0);
+    assert_eq!(shop.running(), "");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn commands_and_flags_of_scripts_work() {
+    let shop = Shop::start();
+
+    shop.compose("scale worker=2", 0);
+    assert_eq!(shop.running(), "broker-1 proxy-1 worker-1 worker-2");
+    assert_contains(&shop.compose("images worker", 0), &["worker-2", "/tools"]);
+    assert_eq!(shop.compose("images -q", 0).trim().len(), 64);
+    assert_eq!(shop.compose("ls -q --filter=name=^sho", 0), "shop\n");
+    assert_eq!(shop.compose("pull --policy=never", 0), "");
+
+    fs::write(shop.file("data"), "WORD=filed\n").or_fail("data");
+    chown(shop.file("data"), Some(123), Some(456)).or_fail("its owner");
+    shop.compose("cp -a data broker:/data", 0);
+    assert_eq!(shop.compose("exec -T broker stat -c %u:%g /data", 0), "123:456\n");
+    assert_contains(&shop.compose("run -T --env-from-file=data broker env", 0), &["WORD=filed"]);
+
+    shop.compose("up --abort-on-container-failure passes fails", 7);
+    let events = shop.compose("events --since=1h --until=0s fails", 0);
+    assert_contains(&events, &["container start", "container die", "exitCode=7", "name=fails-1"]);
+
+    let file = fs::read_to_string(shop.file("compose.yaml")).or_fail("compose.yaml");
+    fs::write(shop.file("compose.yaml"), file.replace("  worker:", "#")).or_fail("compose.yaml");
+    shop.compose("run -T --remove-orphans broker true", 0);
+    assert_eq!(shop.running(), "broker-1 proxy-1");
 }
 
 /// Begins with two killed replicas that have the file `/copied`, and an edit that isn't deployed.

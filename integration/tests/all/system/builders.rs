@@ -163,6 +163,10 @@ impl Workshop {
             let digest = self.run(&format!("cat {link}"));
             assert_contains(&output, &[&format!("pushed {registry}/shop/{service}@{digest:.15}")]);
         }
+
+        self.define(&format!("services: {{a: {{build: ., image: '{registry}/named:1'}}}}"));
+        self.run("cd shop && tepui compose build && tepui compose push");
+        self.run("test -e registry/docker/registry/v2/repositories/named/_manifests/tags/1");
         assert_eq!(self.unique_tags(), [""; 0]);
     }
 

@@ -362,22 +362,30 @@ fn check_dev(host: &FreshHost) {
     assert_eq!(host.run("tepui exec /shop/web cat /answer"), "one");
     assert_fails(host, "tepui image delete --cluster tepui.internal/shop/web", "the app /shop/web uses");
 
+    // Neither `run` nor `scale` builds an edit.
+    let compose = |verb: &str| host.run(&format!("cd shop && {BUILDAH} tepui compose {verb} 2>&1"));
+    host.run("echo unfinished >shop/answer");
+    compose("scale web=1");
+    assert!(compose("run -T web cat /answer").ends_with("one"));
+
     // `run` and `up` take what `build` has made, and not a later edit.
     let named = COMPOSE.replace("mem_limit", "image: tepui.internal/shop/named, mem_limit");
     fs::write(host.path("shop/compose.yaml"), named).or_fail("compose.yaml");
-    let compose = |verb: &str| host.run(&format!("cd shop && {BUILDAH} tepui compose {verb} 2>&1"));
     host.run("echo second >shop/answer");
     compose("build");
+    compose("push");
+    assert_eq!(host.run("tepui image tags tepui.internal/shop/named"), "latest");
     host.run("echo third >shop/answer");
     assert_contains(&compose("run -T web cat /answer"), &["differs from what is deployed", "second"]);
     assert_contains(&compose("up --wait"), &["uses the result of `tepui compose build`"]);
     assert_eq!(host.run("tepui exec /shop/web cat /answer"), "second");
     assert_contains(&compose("up -d"), &["it keeps its last build"]);
 
-    // Without `image`, only `up --no-build` does.
+    // Without `image`, only `run` and `up --no-build` do.
     fs::write(host.path("shop/compose.yaml"), COMPOSE).or_fail("compose.yaml");
     compose("build");
     host.run("echo fourth >shop/answer");
+    assert!(compose("run -T web cat /answer").ends_with("third"));
     compose("up --wait --no-build");
     assert_eq!(host.run("tepui exec /shop/web cat /answer"), "third");
 
