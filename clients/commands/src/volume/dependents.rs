@@ -23,8 +23,8 @@ api::responses! {
 fn will_mount(app: &App, definition: &Definition, path: &str) -> bool {
     let is_interrupted = app.labels.contains_key(STOPPED_FOR_VOLUME_LABEL);
     let is_mounted = match replica_of(path) {
-        Some(number) => is_of_app(path, &app.id) && (is_interrupted || u64::from(number) <= app.instances),
-        None => definition.named_volumes().iter().any(|name| name == path),
+        Some(number) if is_of_app(path, &app.id) => is_interrupted || u64::from(number) <= app.instances,
+        _ => definition.named_volumes().iter().any(|name| name == path),
     };
     is_mounted && (is_interrupted || app.progress.finished < app.instances)
 }

@@ -92,7 +92,11 @@ impl State {
             reservation: None,
             adopted: true,
             is_recognized,
-            replica: facts.volumes.iter().find_map(|volume| model::replicas::replica_of(volume)),
+            replica: facts
+                .volumes
+                .iter()
+                .filter(|volume| model::replicas::is_per_replica(volume, id.app.as_str()))
+                .find_map(|volume| model::replicas::replica_of(volume)),
             loss: None,
             peers: Default::default(),
         };

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use api::constraints::is_host_pin;
 use api::{InstanceId, PathId, ReservationId};
-use model::replicas::for_replica;
+use model::docker::NetworkOwner;
+use model::replicas::mounted_volume;
 use model::volumes::operations::{Arrival, Handover};
 use model::volumes::transfers::VolumeRef;
 use model::{AgentId, CowMap, Moment};
@@ -14,7 +15,7 @@ use scheduling::Agent;
 
 use super::reservations::{ReservationState, Stage, reservations_of};
 use super::restore::{Adoption, Creation};
-use super::spec::{Constraint, Spec};
+use super::spec::{Constraint, Parameter, Spec};
 use super::standing::ReservationUse;
 use super::state::{InstanceState, State};
 use super::{Effect, RequestError};
@@ -72,9 +73,9 @@ impl State {
         let reservation_id = instance.record.reservation_id(id);
         let find_hold = |id: &ReservationId| self.reservations.get(id)?.record.find_hold(id, &map.context);
         let mounts = self.volumes.resolve(&self.settings, &id.app, &instance.spec).mounts;
-        let mut copies = mounts
-            .keys()
-            .flat_map(|path| map.copies(&for_replica(path, instance.record.replica.unwrap_or(1))));
+        let mut copies = mounts.keys().flat_map(|path| {
+            map.copies(&mounted_volume(path, id.app.as_str(), instance.record.replica.unwrap_or(1)))
+        });
         reservation_id.as_ref().and_then(find_hold).is_some()
             || copies.any(|copy| map.context.held.contains_key(&copy.id))
     }
@@ -96,9 +97,27 @@ impl State {
             let Some(goal) = &app.record.desired else { continue };
             let demand = self.volumes.demand(&self.settings, id, goal, 1);
             if let Some(host) = self.volumes.known.map.destination(&demand).map(str::to_owned) {
-                self.move_pins(id, &host, out);
+                for app in self.apps_in_network_of(id, &goal.spec) {
+                    self.move_pins(&app, &host, out);
+                }
             }
         }
+    }
+
+    /// An app, and those without volumes that share a network namespace with it.
+    fn apps_in_network_of(&self, id: &PathId, spec: &Spec) -> Vec<PathId> {
+        let owner_of = |id: &PathId, spec: &Spec| {
+            let parameters = spec.docker().into_iter().flat_map(|docker| &docker.parameters);
+            NetworkOwner::find(parameters.map(Parameter::as_pair))
+                .map_or_else(|| id.to_string(), |owner| owner.app)
+        };
+        let owner = owner_of(id, spec);
+        let followers = self.apps.iter().filter(|(other, app)| {
+            app.record.desired.as_ref().is_some_and(|goal| {
+                goal.spec.external_volumes().next().is_none() && owner_of(other, &goal.spec) == owner
+            })
+        });
+        followers.map(|(other, _)| other).chain([id]).cloned().collect()
     }
 
     /// Points an app's host pins at `host`. No version is created, so a running deployment continues.

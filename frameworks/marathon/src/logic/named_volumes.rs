@@ -9,7 +9,7 @@ use api::constraints::is_hostname;
 use api::labels::PROJECT_PATHS_LABEL;
 use api::{InstanceId, PathId};
 use model::named_volumes::{NamedVolume, VolumePath};
-use model::replicas::{ReplicaRecord, for_replica};
+use model::replicas::{ReplicaRecord, mounted_volume};
 use model::volumes::{Demand, Obstacle, Placement, Terms, VolumeUpdate, named_in_parameters};
 use model::{AgentId, CowMap, Moment};
 use scheduling::container::Parameter;
@@ -173,15 +173,18 @@ impl NamedVolumes {
     /// The named volumes that one replica needs, without the copies that its constraints or recorded hosts rule out.
     pub fn demand(&self, settings: &Settings, id: &PathId, goal: &Goal, replica: u32) -> Demand {
         let mut demand = self.resolve(settings, id, &goal.spec);
-        demand.mounts =
-            demand.mounts.iter().map(|(path, creates)| (for_replica(path, replica), *creates)).collect();
+        demand.mounts = demand
+            .mounts
+            .iter()
+            .map(|(path, creates)| (mounted_volume(path, id.as_str(), replica), *creates))
+            .collect();
         if demand.mounts.is_empty() {
             return demand;
         }
 
         let Some(count) = goal.count.number() else { return demand };
         demand.terms.copies =
-            Some(if goal.spec.has_replica_volumes() { 1 } else { hosts_needed(&goal.spec, count) });
+            Some(if goal.spec.has_replica_volumes(id) { 1 } else { hosts_needed(&goal.spec, count) });
         demand.terms.never_guesses = true;
 
         let map = &self.known.map;

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::{InstanceId, PathId};
-use model::replicas::for_replica;
+use model::replicas::mounted_volume;
 use model::volumes::Terms;
 use model::{AgentId, CowMap};
 
@@ -80,7 +80,7 @@ impl View {
         let role = self.settings.role_of(spec);
         let volumes = &spec.written_data().volumes;
         let demand = self.volumes.known.map.demand(app.as_str(), role, volumes, Terms::default());
-        demand.mounts.keys().map(|path| for_replica(path, replica)).collect()
+        demand.mounts.keys().map(|path| mounted_volume(path, app.as_str(), replica)).collect()
     }
 
     /// The other apps' instances that write to the data of an instance, with their configs.

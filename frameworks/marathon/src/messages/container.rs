@@ -2,7 +2,7 @@
 
 use model::endpoints::{FIREWALLED_PORTS_LABEL, INTERNAL_PORTS_LABEL, LOCAL_PORTS_LABEL};
 use model::networks::USUAL_ADDRESS;
-use model::replicas::for_replica;
+use model::replicas::mounted_volume;
 use model::services::{INGRESS_ONLY_LABEL, PUBLISH_LABEL, Publication, STACK_LABEL};
 use scheduling::container::{DockerSettings, container_info};
 use sdk::launch::labels;
@@ -49,7 +49,7 @@ pub(super) fn number_replica(container: &mut v1::ContainerInfo, launch: &Launch,
     for volume in
         container.volumes.iter_mut().filter_map(|volume| volume.source.as_mut()?.docker_volume.as_mut())
     {
-        volume.name = for_replica(&volume.name, replica);
+        volume.name = mounted_volume(&volume.name, launch.id.app.as_str(), replica);
     }
     let service = launch.id.app.as_str().rsplit('/').next().unwrap_or_default();
     // Among peers, the service's names must not lead to the replica itself.

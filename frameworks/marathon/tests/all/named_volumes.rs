@@ -258,6 +258,34 @@ fn a_host_pin_follows_a_moved_volume_without_a_new_version() {
 }
 
 #[test]
+fn pins_of_apps_in_one_network_namespace_follow_a_moved_volume_together() {
+    let mut scheduler = after_first_run();
+    let pin = |host: &str| json!([["hostname", "IS", format!("{host}.example.org")]]);
+    for (id, owner) in [("/shop/guest", "/shop/db"), ("/shop/other", "/shop/vpn")] {
+        let docker = json!({"image": "x", "parameters": [{"key": "network-of", "value": owner}]});
+        scheduler
+            .put(id, json!({"constraints": pin("a0"), "container": {"type": "DOCKER", "docker": docker}}));
+    }
+
+    send_records(&mut scheduler, Presence::Present, &[("a1", &["/shop/db"])]);
+    let paths = vec!["/shop/data".to_owned()];
+    let arrival = Arrival {
+        agent_id: "a1".into(),
+        host: "a1.example.org".into(),
+        paths,
+        handover: None,
+        is_final: true,
+    };
+    let context = MapContext { arrivals: vec![arrival], ..MapContext::default() };
+    scheduler.step(Event::Volumes(VolumeUpdate { context, ..VolumeUpdate::default() }.into()));
+
+    for (id, host) in [("/shop/guest", "a1"), ("/shop/other", "a0")] {
+        let app = scheduler.view().app_json(Moment::ZERO, &PathId::new(id), Embed::default()).unwrap();
+        assert_eq!(app["constraints"], pin(host), "{id}");
+    }
+}
+
+#[test]
 fn a_kill_for_a_held_volume_is_no_failure() {
     for is_held in [false, true] {
         let mut scheduler = after_first_run();

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
-use model::replicas::{Need, ReplicaRecord, Slot, replica_of};
+use model::replicas::{Need, ReplicaRecord, Slot, is_per_replica, replica_of};
 use model::resources::Amount;
 use model::volumes::VolumeRecord;
 use model::{AgentId, Resources};
@@ -38,7 +38,7 @@ pub(in crate::logic) fn find_followers(
 fn mounts(record: &ReplicaRecord, copy: &VolumeRecord) -> bool {
     let Slot::Number(number) = record.key.slot else { return false };
     copy.tied_workloads().any(|workload| *workload == record.key.app)
-        && replica_of(&copy.path).is_none_or(|owner| owner == number)
+        && (!is_per_replica(&copy.path, &record.key.app) || replica_of(&copy.path) == Some(number))
 }
 
 /// Holds room for exactly these followers, by destination.

@@ -10,7 +10,7 @@ use client::stack_apps::service_name;
 use client::text::visible;
 use client::{AgentList, App, History};
 use model::overview::OverlayNetwork;
-use model::replicas::for_replica;
+use model::replicas::mounted_volume;
 use model::services::STACK_LABEL;
 use model::volumes::{VolumeList, VolumeRecord};
 
@@ -172,7 +172,7 @@ impl Outages {
         let replicas = 1..=replica_count;
         let mut paths = BTreeSet::new();
         for path in definition.named_volumes() {
-            paths.extend(replicas.clone().map(|replica| for_replica(&path, replica)));
+            paths.extend(replicas.clone().map(|replica| mounted_volume(&path, definition.id(), replica)));
         }
 
         // A closed agent is not in the way of a replica that runs there.

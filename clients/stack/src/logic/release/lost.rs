@@ -7,7 +7,7 @@ use compose::stack::Kind;
 use compose::{Location, Problem};
 use model::cluster_images::split;
 use model::image_pull::PullRequest;
-use model::replicas::for_replica;
+use model::replicas::mounted_volume;
 use model::secrets::copies::without_digest;
 
 use super::format::count_when_started;
@@ -60,7 +60,7 @@ pub fn check_volumes(restored: &Restored, current: &Current) -> anyhow::Result<(
             if mounted.contains(&first) || provisional.contains(&first) {
                 continue;
             }
-            let paths = (1..=replicas).map(|replica| for_replica(&first, replica));
+            let paths = (1..=replicas).map(|replica| mounted_volume(&first, definition.id(), replica));
             let missing = paths.filter(|path| !current.volume_hosts.contains_key(path));
             reasons.extend(missing.map(|path| describe_volume(&path)));
         }

@@ -2,7 +2,7 @@
 
 use api::Count;
 use compose::stack::{Object, Stack};
-use model::replicas::{for_replica, replica_of};
+use model::replicas::{mounted_volume, replica_of};
 use model::volumes::{Obstacle, VolumeMap, VolumeRecord};
 
 use crate::logic::planner::agents::AgentState;
@@ -15,7 +15,8 @@ pub fn in_use(app: &Object, map: &VolumeMap) -> Vec<String> {
     let first_paths = app.definition.named_volumes();
     let is_used = |path: &&String| {
         replica_of(path).is_some_and(|number| {
-            number <= count && first_paths.iter().any(|first| for_replica(first, number) == **path)
+            number <= count
+                && first_paths.iter().any(|first| mounted_volume(first, &app.id, number) == **path)
         })
     };
     map.paths.keys().filter(is_used).cloned().collect()

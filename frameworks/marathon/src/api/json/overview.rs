@@ -140,7 +140,7 @@ impl View {
             stack: spec.labels.get(STACK_LABEL).cloned().unwrap_or_default(),
             named_volumes: spec
                 .external_volumes()
-                .flat_map(|volume| of_replicas(&volume.name, instances))
+                .flat_map(|volume| of_replicas(&volume.name, id.as_str(), instances))
                 .collect(),
             is_pod: spec.is_pod(),
             state: state.to_owned(),
@@ -180,9 +180,8 @@ impl View {
 }
 
 /// A volume of a definition, or those of the first replicas if each has its own.
-fn of_replicas(volume: &str, instances: u32) -> impl Iterator<Item = String> {
+fn of_replicas<'a>(volume: &'a str, app: &str, instances: u32) -> impl Iterator<Item = String> + use<'a> {
     const MAX_LISTED: u32 = 100;
-    let count =
-        if model::replicas::replica_of(volume).is_some() { instances.clamp(1, MAX_LISTED) } else { 1 };
+    let count = if model::replicas::is_per_replica(volume, app) { instances.clamp(1, MAX_LISTED) } else { 1 };
     (1..=count).map(move |replica| model::replicas::for_replica(volume, replica))
 }

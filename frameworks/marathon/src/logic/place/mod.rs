@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::replicas::replica_of;
+use model::replicas::is_per_replica;
 use model::resources::{Amount, Ranges};
 use model::{Milli, Moment, Resource, Resources};
 use scheduling::reservation::Operation;
@@ -493,7 +493,7 @@ impl State {
         let waits = launch.count > 1 || is_step || spec.is_resident() || self.settings.role_of(spec) != "*";
         // Named volumes keep instances together.
         let spreads =
-            !has_failed && self.volume_paths(id, spec).iter().all(|path| replica_of(path).is_some());
+            !has_failed && self.volume_paths(id, spec).iter().all(|path| is_per_replica(path, id.as_str()));
 
         let mut vacated = self.pulls.apps.get(id).into_iter().flat_map(|pulls| pulls.vacated.values());
         let is_awaited = |agent: &Arc<Agent>| {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::{InstanceId, PathId};
-use model::replicas::{Slot, replica_of};
+use model::replicas::{Slot, is_per_replica, replica_of};
 use model::services::STACK_LABEL;
 use model::{CowMap, Moment};
 use scheduling::Agent;
@@ -19,8 +19,9 @@ const MAX_WAITING: usize = 64;
 
 impl Spec {
     /// Whether each instance has volumes of its own.
-    pub fn has_replica_volumes(&self) -> bool {
-        self.is_numbered() && self.external_volumes().any(|volume| replica_of(&volume.name) == Some(1))
+    pub fn has_replica_volumes(&self, id: &PathId) -> bool {
+        let is_of_first = |name: &str| replica_of(name) == Some(1) && is_per_replica(name, id.as_str());
+        self.is_numbered() && self.external_volumes().any(|volume| is_of_first(&volume.name))
     }
 
     /// Whether replica numbers show in host names and volumes: those of a stack's apps do.
@@ -37,7 +38,7 @@ pub(in crate::logic) fn free_replicas(
     id: &PathId,
     goal: &Goal,
 ) -> Option<Vec<u32>> {
-    if !goal.spec.has_replica_volumes() {
+    if !goal.spec.has_replica_volumes(id) {
         return None;
     }
     let count = goal.count.number()?;
@@ -54,7 +55,7 @@ impl State {
             return None;
         }
         let count = goal.count.number()?;
-        if goal.spec.has_replica_volumes() {
+        if goal.spec.has_replica_volumes(id) {
             return self
                 .volumes
                 .places(&self.settings, &self.apps, &self.instances, id, goal)
@@ -145,13 +146,13 @@ impl State {
         out: &mut Vec<Effect>,
     ) {
         let goal = self.apps.get(id).and_then(|app| app.record.active.as_ref());
-        let goal = goal.filter(|goal| goal.spec.has_replica_volumes());
+        let goal = goal.filter(|goal| goal.spec.has_replica_volumes(id));
         let Some(count) = goal.and_then(|goal| goal.count.number()) else { return };
         // The count of a restored backup may be outdated.
         let is_restored = self.has_restored_count(id);
         let surplus = instances_of(&self.instances, id).filter(|(_, instance)| {
             let stays = instance.record.is_stopping() || (instance.record.adopted && is_restored);
-            instance.record.replica > Some(count) && instance.spec.has_replica_volumes() && !stays
+            instance.record.replica > Some(count) && instance.spec.has_replica_volumes(id) && !stays
         });
         for instance in surplus.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
             self.stop(now, &instance, out);

@@ -284,7 +284,7 @@ impl<'a> Planner<'a> {
         });
         for (rank, (known, occupant)) in idle.into_iter().enumerate() {
             let limit = if self.goal.reuses_root(&known.state.record) { gaps_for_files } else { gaps };
-            let is_wanted = rank < limit || self.goal.spec.has_replica_volumes();
+            let is_wanted = rank < limit || self.goal.spec.has_replica_volumes(self.id);
             match occupant {
                 // It is stopping, and keeps what it has until then.
                 Some(occupant) if !occupant.instance.is_given_up() => {}
@@ -426,7 +426,7 @@ impl<'a> Planner<'a> {
     fn has_slot(&self, slot: &Slot) -> bool {
         match (slot, self.goal.count) {
             (Slot::Number(number), Count::Number(count)) => {
-                *number <= count || !self.goal.spec.has_replica_volumes()
+                *number <= count || !self.goal.spec.has_replica_volumes(self.id)
             }
             (Slot::Agent(_), Count::All) => true,
             _ => false,
