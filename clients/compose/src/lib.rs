@@ -26,6 +26,7 @@ mod problem;
 mod project;
 mod schema;
 mod shape;
+mod sharing;
 mod short;
 mod short_mounts;
 mod short_ports;

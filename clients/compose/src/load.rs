@@ -187,6 +187,7 @@ impl Loader<'_> {
         if !self.source.report.is_incomplete {
             validate::validate(project, &mut self.source.report);
         }
+        crate::sharing::inherit_mounts(project);
     }
 
     /// Adds the variables of `--env-file`, or else of a directory's `.env`.

@@ -49,6 +49,7 @@ pub(crate) fn fill(
         }
     }
 
+    crate::sharing::resolve_container_names(&mut project.services);
     for (name, service) in project.services.iter_mut().filter(|(_, service)| service.tag != Tag::Invalid) {
         add_env_files(name, service, "env_file", "environment", variables, source);
         add_env_files(name, service, "label_file", "labels", variables, source);

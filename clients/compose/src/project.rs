@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use serde_json::{Value as Json, json};
 
+use crate::sharing::remove_inherited;
 use crate::short_mounts::RELATIVE;
 use crate::traefik::StandIn;
 use crate::{Inputs, Map, Node, Placeholder, Problem};
@@ -71,6 +72,7 @@ impl Project {
             }
         }
         for name in self.services.keys() {
+            remove_inherited(&mut file["services"][name]);
             let mounts = file["services"][name].get_mut("volumes").and_then(Json::as_array_mut);
             for mount in mounts.into_iter().flatten().filter_map(Json::as_object_mut) {
                 mount.remove(RELATIVE);

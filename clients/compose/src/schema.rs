@@ -52,7 +52,11 @@ const SERVICE_KEYS: &[Row] = &[
     works("container_name", Text).remark("it is a DNS name; commands take the service's name"),
     works("hostname", Text).remark("a warning for Swarm's templates"),
     works("restart", Text).remark(NOT_FOR_JOBS),
-    works("network_mode ipc pid", Text).remark("an error for another container's namespace"),
+    works("network_mode", Text)
+        .remark("an error for `container:NAME`, unless a service has that `container_name`"),
+    works("ipc pid", Text).remark("an error for another container's namespace"),
+    works("volumes_from", TEXTS)
+        .remark("an error for `container:NAME`, unless a service has that `container_name`"),
     works("runtime", Text).remark("an error for others than `runc`, `crun` and `nvidia`"),
     works("platform", Text).remark("a warning unless the image is built"),
     works("init privileged read_only stdin_open tty", Flag),
@@ -107,7 +111,6 @@ const SERVICE_KEYS: &[Row] = &[
     warning("device_cgroup_rules external_links", TEXTS),
     warning("blkio_config cpu_rt_period cpu_rt_runtime models storage_opt", Any),
     warning("pre_start post_start pre_stop", Any).remark("hooks are not run"),
-    error("volumes_from", TEXTS).remark("mount the same named volumes in both services"),
     error("use_api_socket", Flag).remark("agents run no Docker daemon"),
     error("provider", Any).remark("run the service from an image"),
 ];

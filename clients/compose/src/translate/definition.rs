@@ -38,6 +38,10 @@ pub(super) struct Workload<'a> {
     /// Its static addresses, by overlay network.
     pub addresses: BTreeMap<String, Ipv4Addr>,
     pub aliases: BTreeSet<String>,
+    /// If it shares a network namespace: the index of the service that has it, which may be its own.
+    pub network_owner: Option<usize>,
+    /// The paths of its anonymous volumes that other services mount.
+    pub lent_volumes: BTreeSet<String>,
     pub ports: Ports,
     pub mounts: Mounts,
     pub parameters: Parameters,
@@ -69,6 +73,8 @@ impl<'a> Workload<'a> {
             resources: Resources::read(service),
             constraints: deploy::constraints(service),
             aliases: network::aliases(service),
+            network_owner: None,
+            lent_volumes: BTreeSet::new(),
             ports: Ports::read(service, &network, &labels),
             mounts: mounts::read(service, index, replicas, storage),
             parameters: parameters::read(service),
@@ -122,6 +128,7 @@ impl<'a> Workload<'a> {
         let exclusive = Exclusive { is_pinned: self.is_pinned(), has_fixed_port };
         let stops_first = !self.mounts.anonymous.is_empty()
             || !self.addresses.is_empty()
+            || self.network_owner.is_some()
             || deploy::stops_first(self.service, exclusive);
         let volumes = self.app_volumes(stops_first);
 

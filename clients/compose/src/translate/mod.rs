@@ -29,6 +29,7 @@ mod mount_spelling;
 mod mount_tests;
 mod mounts;
 mod network;
+mod network_owners;
 #[cfg(test)]
 mod one_host_tests;
 mod order;
@@ -45,11 +46,14 @@ mod secret_files;
 mod separation;
 mod service;
 mod shared_networks;
+#[cfg(test)]
+mod sharing_tests;
 mod source;
 mod subnets;
 #[cfg(test)]
 mod tests;
 mod tmpfs;
+mod volumes_from;
 
 use std::collections::BTreeSet;
 
@@ -158,6 +162,8 @@ fn assemble(context: &Context<'_>, is_literal: bool) -> Stack {
         .enumerate()
         .map(|(index, service)| Workload::read(service, index, &services, &mut storage))
         .collect();
+    volumes_from::share(&mut workloads);
+    network_owners::share(&mut workloads);
     middlewares::share(&mut workloads, context.project);
     context.errors.borrow_mut().extend(context.project.obstacles.iter().cloned());
     keys::check_logging(context);
@@ -198,6 +204,7 @@ fn assemble(context: &Context<'_>, is_literal: bool) -> Stack {
     stack.needs_dns = workloads.iter().filter(|workload| workload.network.is_overlay()).count() > 1;
     stack.placement_sets = placement::sets(&workloads);
     let named_volumes = workloads.iter().flat_map(|workload| &workload.mounts.named);
+    let named_volumes = named_volumes.filter(|volume| model::replicas::replica_of(&volume.path).is_none());
     stack.volumes = named_volumes.map(|volume| (volume.path.clone(), volume.clone())).collect();
 
     stack.unlimited = resources::note(context, &workloads);

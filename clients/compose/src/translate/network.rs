@@ -39,12 +39,10 @@ impl Network {
                 "host" => return Network::Host,
                 "bridge" | "default" => return Network::Bridge,
                 "none" => return Network::None,
-                shared if shared.contains(':') => service.refuse(
-                    mode,
-                    "services can't share a network namespace; define both as the containers of a pod. Without this \
-                     key, its traffic would bypass the other container, such as a VPN",
-                ),
-                _ => service.warn(mode, "this network_mode has no effect: the service joins the stack's network"),
+                // `network_owners.rs` adds the other service's network.
+                shared if shared.contains(':') => return Network::None,
+                _ => service
+                    .warn(mode, "this network_mode has no effect: the service joins the stack's network"),
             }
         }
 

@@ -1,4 +1,5 @@
 //! Groups the services that must run on one agent: volumes are local, so all services that mount one need its agent.
+//! So is a network namespace.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,7 @@ use crate::stack::PlacementSet;
 pub(super) fn sets(workloads: &[Workload<'_>]) -> Vec<PlacementSet> {
     let mut users: BTreeMap<Data<'_>, Vec<usize>> = BTreeMap::new();
     for (index, workload) in workloads.iter().enumerate() {
-        data(workload).for_each(|key| users.entry(key).or_default().push(index));
+        data(workload, workloads).for_each(|key| users.entry(key).or_default().push(index));
     }
     let mut sets = Vec::new();
     // Each round collects one component. Visited keys are removed from `users`, so the next round starts a new one.
@@ -18,7 +19,9 @@ pub(super) fn sets(workloads: &[Workload<'_>]) -> Vec<PlacementSet> {
         let mut members = BTreeSet::new();
         while let Some(index) = pending.pop() {
             if members.insert(index) {
-                pending.extend(data(&workloads[index]).filter_map(|key| users.remove(&key)).flatten());
+                pending.extend(
+                    data(&workloads[index], workloads).filter_map(|key| users.remove(&key)).flatten(),
+                );
             }
         }
         sets.push(describe(workloads, members.into_iter().collect()));
@@ -33,17 +36,28 @@ enum Data<'a> {
     HostPath(&'a str),
     /// The host of the service with this name.
     Host(&'a str),
+    /// The network namespace of the service with this index.
+    Network(usize),
 }
 
 /// Everything that ties a workload to an agent.
-fn data<'a>(workload: &'a Workload<'_>) -> impl Iterator<Item = Data<'a>> {
+fn data<'a>(
+    workload: &'a Workload<'_>,
+    workloads: &[Workload<'_>],
+) -> impl Iterator<Item = Data<'a>> + use<'a> {
     let mut data = Vec::new();
     if workload.is_pinned() {
         data.extend(workload.mounts.named.iter().map(|volume| Data::Volume(&volume.path)));
         data.extend(workload.mounts.shared_host_paths.iter().map(|path| Data::HostPath(path)));
     }
+    data.extend(workload.lent_volumes.iter().map(|path| Data::Volume(path)));
     if workload.uses_host() {
         data.push(Data::Host(workload.service.name));
+    }
+    if let Some(owner) = workload.network_owner
+        && workloads[owner].replicas != Replicas::Global
+    {
+        data.push(Data::Network(owner));
     }
     data.into_iter()
 }

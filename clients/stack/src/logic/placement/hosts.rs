@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use compose::stack::{Object, Stack};
+use model::docker::NetworkOwner;
 use model::stacks::{HostPath, MAX_LOCATED_PATHS};
 
 use crate::logic::planner::agents::AgentState;
@@ -14,7 +15,7 @@ use crate::logic::planner::snapshot::Snapshot;
 pub struct Hosts {
     /// See [`model::stacks::StackSettings::hosts`].
     pub kept: BTreeMap<String, String>,
-    /// Where the services run that use their host and aren't pinned to it, by their ids.
+    /// Where the services run that use their host or share a network, and aren't pinned to it, by their ids.
     pub running: BTreeMap<String, String>,
     /// What each agent has at the stack's host paths, by its id. Empty unless a service mounts a new one.
     pub paths: BTreeMap<String, BTreeMap<String, HostPath>>,
@@ -28,7 +29,12 @@ impl Hosts {
         let mut hosts = Hosts { kept, ..Hosts::default() };
         hosts.kept.extend(of_deployed(&stack.name, snapshot));
 
-        let users = || stack.host_users.iter().map(|index| &stack.objects[*index]);
+        let sets = stack.placement_sets.iter().map(|set| &set.members);
+        let in_shared_networks = sets
+            .filter(|members| members.iter().any(|index| joins_network(&stack.objects[*index])))
+            .flatten();
+        let users =
+            || stack.host_users.iter().chain(in_shared_networks.clone()).map(|index| &stack.objects[*index]);
         if users()
             .filter_map(|object| snapshot.find(object))
             .any(|deployed| deployed.definition.pinned_host().is_none())
@@ -70,6 +76,11 @@ impl Hosts {
     pub fn find(&self, agent: &AgentState, path: &str) -> Option<HostPath> {
         self.paths.get(&agent.agent.id)?.get(path).copied()
     }
+}
+
+/// Whether a service runs in the network namespace of another one.
+pub fn joins_network(service: &Object) -> bool {
+    service.definition.parameters().iter().any(|parameter| parameter.key.as_str() == NetworkOwner::PARAMETER)
 }
 
 /// The hosts of the paths to which the deployed services write, by path.

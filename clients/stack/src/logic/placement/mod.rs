@@ -1,7 +1,7 @@
 //! Chooses the agent of each placement set. No I/O.
 //!
 //! Schedulers follow the volumes by the rule of [`model::volumes`]. Only what that can't express is pinned to a host name:
-//! the use of a host, and the choice among several copies.
+//! the use of a host, a shared network namespace, and the choice among several copies.
 //!
 //! A set stays where its data is, or where it runs. A new one that uses its host goes to the stack's home agent: that of
 //! the other such sets, unless another agent has more of its host paths.
@@ -24,7 +24,7 @@ use model::replicas::replica_of;
 use model::stacks::HostPath;
 use model::volumes::{self, Obstacle, Terms, VolumeMap, VolumeRecord};
 
-use self::hosts::Hosts;
+use self::hosts::{Hosts, joins_network};
 use self::requirements::host_paths;
 use super::planner::agents::AgentState;
 use super::planner::findings::Findings;
@@ -337,7 +337,7 @@ impl<'a> Placer<'a> {
             copies.len() > 1 && copies.iter().filter(|copy| !copy.workloads.is_empty()).count() != 1
         };
         set.volumes.is_empty()
-            || members.iter().any(|member| member.definition.writes_to_host())
+            || members.iter().any(|member| member.definition.writes_to_host() || joins_network(member))
             || set.volumes.iter().any(|volume| is_ambiguous(self.map.copies(&volume.path)))
     }
 

@@ -79,6 +79,29 @@ fn new_volumes_go_to_the_agent_with_the_most_room() {
 }
 
 #[test]
+fn guest_without_volumes_is_pinned_beside_the_volume_of_its_owner() {
+    let agents = [agent("a1", 256, &["/state"]), agent("a2", 512, &[])];
+    let docker = json!({"parameters": [{"key": "network-of", "value": "/vpn"}]});
+    let mut stack = stack(json!([{"id": "/app", "container": {"docker": docker}}, {"id": "/vpn"}]));
+    let volume =
+        Volume { path: "/state".to_owned(), external: false, backup: None, location: Location::default() };
+    stack.placement_sets.push(PlacementSet {
+        members: vec![0, 1],
+        volumes: vec![volume],
+        ..PlacementSet::default()
+    });
+
+    let cluster = Cluster {
+        snapshot: &snapshot(json!([])),
+        agents: &agents,
+        records: &records(&agents),
+        hosts: &Hosts::default(),
+    };
+    place(&mut stack, &BTreeSet::new(), cluster, false, &mut Findings::default());
+    assert!(stack.objects.iter().all(|object| object.definition.pinned_host() == Some("a1")));
+}
+
+#[test]
 fn no_volume_is_created_until_a_restored_cluster_has_scanned_its_target() {
     for (held, expected) in [(&["/a"][..], "the volume /b may have backups"), (&["/a", "/b"][..], "- +0")] {
         let agents = [agent("a1", 256, held)];

@@ -11,6 +11,7 @@ mod networks_and_mounts;
 mod one_host;
 mod seccomp;
 mod shared_ports;
+mod sharing;
 mod shop;
 mod volumes;
 

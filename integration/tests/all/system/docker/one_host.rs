@@ -39,7 +39,7 @@ networks: {fixed: {ipam: {config: [{subnet: 172.28.0.0/24}]}}}
 ";
 
 impl Comparison {
-    fn with_project(file: &str) -> Comparison {
+    pub(super) fn with_project(file: &str) -> Comparison {
         let cluster = Comparison::start(2, &[]);
         let user = &cluster.site.user;
         let image = format!("{}/busybox", cluster.registry);
@@ -52,12 +52,12 @@ impl Comparison {
 
     /// Runs a line in the project's directory, and returns all its output.
     #[track_caller]
-    fn in_project(&self, line: &str) -> String {
+    pub(super) fn in_project(&self, line: &str) -> String {
         self.site.user.run(&format!("cd shop && {{ {line}; }} 2>&1 </dev/null"))
     }
 
     #[track_caller]
-    fn exec(&self, service: &str, line: &str) -> String {
+    pub(super) fn exec(&self, service: &str, line: &str) -> String {
         self.in_project(&format!("tepui compose exec -T {service} sh -c '{line}'"))
     }
 
