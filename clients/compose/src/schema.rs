@@ -326,7 +326,7 @@ pub(crate) const VOLUME: Shape = Record(&[
     works("external", Flag),
     works("driver", Text).remark("an error for others than `local`"),
     works("driver_opts", LABELS)
-        .remark("an error for anything but a bind mount, and a note for its other options"),
+        .remark("an error for anything but a bind mount or a tmpfs, and a note for their other options"),
     silent("labels", LABELS).remark(ONLY_METADATA),
     extension("x-tepui-backup", BACKUP),
 ]);

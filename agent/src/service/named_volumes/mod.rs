@@ -14,6 +14,7 @@
 //! <work_dir>/volumes/named/<path>/installed the receipt of the last restore, import or move to this agent
 //! <work_dir>/volumes/named/<path>/mark   rises with each backup and import
 //! <work_dir>/volumes/deleted/<id>        tells the master that a volume was deleted, not lost
+//! <work_dir>/volumes/tmpfs/<path>        what tasks mount instead of `data`, if the volume is a tmpfs
 //! <work_dir>/volumes/users/<container>   the paths of a container's volumes, one on each line
 //! ```
 //!
@@ -31,6 +32,7 @@ mod receipt;
 mod replace;
 mod reports;
 mod subpath;
+mod tmpfs;
 mod tree;
 
 use std::collections::BTreeMap;
@@ -167,6 +169,10 @@ impl NamedVolumes {
 
     /// All volumes, each with the number of containers that use it.
     pub(crate) fn list(&self) -> Result<BTreeMap<VolumePath, usize>, NamedVolumeError> {
+        Ok(self.count_users()?)
+    }
+
+    fn count_users(&self) -> Result<BTreeMap<VolumePath, usize>, CheckpointError> {
         let mut volumes: BTreeMap<_, _> = self.all()?.into_iter().map(|path| (path, 0)).collect();
         for file in entries(&self.users())? {
             let lines = match fs::read(&file) {
@@ -402,6 +408,7 @@ impl NamedVolumes {
         let file = self.users().join(encode(container.as_str()));
         // Most containers have no volumes, and need neither the lock nor a new scan.
         let _guard = file.exists().then(lock_for_change);
+        self.close_tmpfs(&self.claimed_by(container))?;
         remove_tree(&file)
     }
 

@@ -124,6 +124,10 @@ pub(super) fn check_network(context: &Context<'_>, key: &str, network: &Node) {
 /// Checks a volume whose `driver_opts` describe a bind mount. It becomes a plain host path.
 pub(super) fn check_volume(context: &Context<'_>, key: &str, volume: &Node, is_writable: bool) {
     let Some(options) = volume.find(&["driver_opts", "o"]) else { return };
+    if super::tmpfs::options_of_volume(volume).is_some() {
+        return;
+    }
+
     let words = options.as_str().unwrap_or_default().split(',').map(str::trim);
     for word in words.filter(|word| !matches!(*word, "" | "bind" | "rbind" | "rw" | "defaults")) {
         if word == "ro" && !is_writable {

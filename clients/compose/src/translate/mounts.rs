@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
 use api::definition::{self, External, SecretFile};
-use model::named_volumes::parse_subpath;
+use model::named_volumes::{TMPFS_OPTION, parse_subpath};
 use model::project_files::{CopiedDirectories, Owners};
 use model::replicas::mount_point;
 
@@ -14,7 +14,7 @@ use super::deploy::Replicas;
 use super::files::Reader;
 use super::mount_sources::{Source, Sources};
 use super::service::{Service, quoted, texts};
-use super::tmpfs::{apply_read_only, is_owner_option};
+use super::tmpfs::{self, apply_read_only, is_owner_option};
 use crate::build::LargeDirectory;
 use crate::node::{Map, Node};
 use crate::stack::{Reference, SecretEntry, Volume};
@@ -247,8 +247,14 @@ impl Builder<'_> {
         }
     }
 
-    /// Adds a tmpfs with the supported ones of its comma-separated options, and warns about the others.
+    /// Adds a tmpfs with comma-separated options.
     pub fn add_tmpfs(&mut self, node: &Node, target: &str, options: &str) {
+        let options = self.supported_tmpfs_options(node, options);
+        self.mounts.tmpfs.push(format!("{target}:{options}").trim_end_matches(':').to_owned());
+    }
+
+    /// The supported ones of a tmpfs's options. Warns about the others.
+    fn supported_tmpfs_options(&self, node: &Node, options: &str) -> String {
         let options = apply_read_only(options);
         let is_supported = |option: &&str| {
             let name = option.split('=').next().unwrap_or_default();
@@ -261,8 +267,7 @@ impl Builder<'_> {
             self.service
                 .warn(node, &format!("the tmpfs options {} have no effect", quoted(&unsupported.join(","))));
         }
-
-        self.mounts.tmpfs.push(format!("{target}:{}", supported.join(",")).trim_end_matches(':').to_owned());
+        supported.join(",")
     }
 
     /// Mounts the project's volume `key`, or its `subpath`.
@@ -275,7 +280,20 @@ impl Builder<'_> {
             let advice = "mount the storage on the agents, and use its absolute path";
             return context.refuse(driver, &format!("volume {key}: the only driver is local; {advice}"));
         }
-        if let Some(options) = volume.get("driver_opts").filter(|options| options.entries().next().is_some())
+        let tmpfs = tmpfs::options_of_volume(volume);
+        if let Some(options) = &tmpfs {
+            if subpath.is_some() {
+                return self.service.refuse(mount.node, "a tmpfs starts empty, so it has no subpath");
+            }
+            if let Some(backup) = volume.get("x-tepui-backup") {
+                return context.refuse(backup, &format!("volume {key}: a tmpfs can't be backed up"));
+            }
+            if !self.is_shared(key) {
+                let access = if mount.is_writable { "" } else { ",ro" };
+                return self.add_tmpfs(mount.node, mount.target, &format!("{options}{access}"));
+            }
+        } else if let Some(options) =
+            volume.get("driver_opts").filter(|options| options.entries().next().is_some())
         {
             let advice = "mount the storage on the agents and use its absolute path, or use tmpfs";
             return context.refuse(options, &format!("volume {key}: driver_opts is not supported; {advice}"));
@@ -292,12 +310,25 @@ impl Builder<'_> {
         self.check_volume_name(mount, &volume.path, origin);
 
         let mut external = external_of(&volume, subpath);
-        if !copies_image_files {
+        if !copies_image_files || tmpfs.is_some() {
             external.set_option("copy", false);
+        }
+        if let Some(options) = tmpfs {
+            let options = self.supported_tmpfs_options(mount.node, &options);
+            external.options.edit().insert(format!("dvdi/{TMPFS_OPTION}"), options.into());
         }
 
         self.mounts.volumes.push(definition::Volume { external: external.into(), ..mount.volume() });
         self.mounts.named.push(volume);
+    }
+
+    /// Whether more than one container or mount point has the project's volume `key`.
+    fn is_shared(&self, key: &str) -> bool {
+        let services = self.service.context.project.services.values();
+        let mounts = services.flat_map(|service| service.list("volumes"));
+        let is_of_volume =
+            |mount: &&Node| mount.text("type") == Some("volume") && mount.text("source") == Some(key);
+        mounts.filter(is_of_volume).count() > 1 || self.replicas.count() > 1
     }
 
     /// Checks that a volume's name is valid, and that no other `origin` maps to the same path.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use images::SnapshotError;
+use model::docker::Tmpfs;
 use model::named_volumes::{NamedVolume, VolumePath, home, named_source};
 use model::project_files::{
     COPIED_LABEL, CopiedDirectories, CopiedDirectory, OWNERS_LABEL, Owners, SINGLE_FILE, SOURCE_PREFIX,
@@ -40,6 +41,7 @@ struct NamedMount {
     copies: bool,
     is_file: bool,
     subpath: Option<String>,
+    tmpfs: Option<Tmpfs>,
 }
 
 /// What the volumes need to know about a container's image.
@@ -83,6 +85,16 @@ impl WantedNamedVolumes {
             if volume.is_file && volume.subpath.is_some() {
                 return Err(format!("The volume {path} is mounted as a single file, which has no subpath"));
             }
+            let tmpfs = volume.tmpfs();
+            if tmpfs.is_some() && (volume.is_file || volume.subpath.is_some()) {
+                return Err(format!("The volume {path} is a tmpfs, which can be mounted only as a whole"));
+            }
+            // Its memory would outlast the container whose limit it counts against.
+            if tmpfs.is_some() && start.confinement.restrictions().is_some() {
+                return Err(format!(
+                    "Under a workload policy, containers can't share the tmpfs {path}; remove its driver_opts"
+                ));
+            }
             // Only the master knows which volumes stacks own, and it never sees the containers of API calls.
             let is_api_launched = matches!(start.launch.program, Program::Client { .. });
             if is_api_launched
@@ -110,6 +122,7 @@ impl WantedNamedVolumes {
                 copies: volume.copies && volume.subpath.is_none(),
                 is_file: volume.is_file,
                 subpath: volume.subpath,
+                tmpfs,
             });
         }
 
@@ -186,6 +199,10 @@ impl Setup<'_> {
         mounts: &mut Mounts,
     ) -> Result<PathBuf, NamedVolumeError> {
         let Setup { store, start, image, .. } = self;
+        if let Some(tmpfs) = &mount.tmpfs {
+            return store.open_tmpfs(path, tmpfs);
+        }
+
         let target = &mount.target;
         let copied: CopiedDirectories = read_label(start.task.labels.as_ref(), COPIED_LABEL);
         let mut owners: Owners = read_label(start.task.labels.as_ref(), OWNERS_LABEL);
@@ -270,7 +287,7 @@ impl Setup<'_> {
             None => data.to_owned(),
         };
 
-        if !mount.read_only {
+        if !mount.read_only && mount.tmpfs.is_none() {
             let top = Path::new(mount.subpath.as_deref().unwrap_or_default());
             // Creates the image's VOLUME directories that lie inside this volume.
             for inner in self.image.declared.iter().filter_map(|path| path.strip_prefix(&mount.target).ok()) {
@@ -281,7 +298,10 @@ impl Setup<'_> {
         }
 
         mounts.managed.push(source.clone());
-        mounts.owned.push(source.clone());
+        // A tmpfs has the owner that its options name.
+        if mount.tmpfs.is_none() {
+            mounts.owned.push(source.clone());
+        }
         mounts.named.push(mount.target.clone());
         mounts.volumes.push(Volume {
             target: mount.target.clone(),
