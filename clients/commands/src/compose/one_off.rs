@@ -1,9 +1,10 @@
 //! Converts the definition of a service, as an app or a job, into a task of `tepui run`. Pure.
 
-use api::definition::{AppDefinition, Container, Definition, External, JobDefinition, JobSecret, Parameter};
+use api::definition::{AppDefinition, Container, Definition, JobDefinition, JobSecret, Parameter};
 use compose::stack::Object;
 use model::named_volumes::NamedVolume;
 use model::project_files::{COPIED_LABEL, OWNERS_LABEL};
+use model::replicas::is_of_app;
 use model::secrets::{FileMode, SecretUse};
 use model::stack_networks::NETWORKS_LABEL;
 use model::{Milli, Resource};
@@ -32,16 +33,20 @@ pub(super) fn as_job(service: &Object) -> JobDefinition {
         return service.definition.job().cloned().unwrap_or_default();
     };
 
-    let docker = app.docker().cloned().unwrap_or_default();
+    let mut docker = app.docker().cloned().unwrap_or_default();
     let mut secrets = Vec::new();
     let mut volumes = Vec::new();
     for volume in app.container.volumes().iter().cloned() {
-        // Docker: a one-off container doesn't share the anonymous volumes of a replica.
-        let is_of_replica = volume.external_name().and_then(model::replicas::replica_of).is_some();
+        let is_of_replica =
+            volume.external_name().is_some_and(|name| is_of_app(&format!("/{name}"), &service.id));
         if volume.secret.is_set() {
             let secret = job_secret(&app, volume.secret.as_str());
             secrets.push(JobSecret { file: volume.container_path, file_mode: volume.file_mode, ..secret });
-        } else if !is_of_replica {
+        } else if is_of_replica {
+            // Docker: a one-off container has anonymous volumes of its own.
+            let parameter = Parameter { key: "volume".into(), value: volume.container_path, unknown: None };
+            docker.parameters.edit().push(parameter);
+        } else {
             volumes.push(volume);
         }
     }
@@ -202,8 +207,14 @@ fn container_info(
         volumes.push(match (mount.external_name(), mount.image.get()) {
             (Some(name), _) => {
                 let mut named = NamedVolume::new(name)?;
-                named.is_file = mount.external.get().is_some_and(External::is_file);
-                named.subpath = mount.external.get().and_then(External::subpath).map(str::to_owned);
+                let options = mount.external.get().and_then(|external| external.options.get());
+                for (key, value) in options.into_iter().flatten() {
+                    if let Some(key) =
+                        key.strip_prefix("dvdi/").filter(|key| !["driver", "create"].contains(key))
+                    {
+                        named.set_option(key, &text_of(value))?;
+                    }
+                }
                 named.to_wire(path, if is_writable { Mode::Rw } else { Mode::Ro })
             }
             (None, Some(image)) => image_volume(path, image, false, is_writable),

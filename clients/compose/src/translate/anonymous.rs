@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use api::definition::{External, Volume};
-use model::replicas::{mount_point, replica_of, volume_path};
+use model::replicas::{is_of_app, mount_point, volume_path};
 
 use super::ids;
 use super::mounts::Mounts;
@@ -64,10 +64,10 @@ fn explicit_mounts<'a>(service: &'a Service<'_>, mounts: &'a Mounts) -> Vec<Moun
 
 /// The mount points of the deployed service's anonymous volumes.
 fn deployed(service: &Service<'_>) -> Vec<String> {
-    let anonymous_volumes = service
-        .deployed_volumes()
-        .iter()
-        .filter(|volume| volume.external_name().and_then(replica_of).is_some());
+    let [app, _] = ids(&service.context.stack, service.name);
+    let is_anonymous = |name: &str| is_of_app(&format!("/{name}"), &app);
+    let anonymous_volumes =
+        service.deployed_volumes().iter().filter(|volume| volume.external_name().is_some_and(is_anonymous));
     anonymous_volumes.filter_map(|volume| volume.container_path.get().cloned()).collect()
 }
 
