@@ -236,20 +236,26 @@ impl Steps {
         mounts.volumes.extend(image_volumes);
 
         let named_volumes = volumes::WantedNamedVolumes::of(start).map_err(invalid)?;
-        if named_volumes.is_empty() {
+        let config = image.map(|(config, _)| config);
+        let declared = declared::volumes(&self.config, &start.task, config);
+        if named_volumes.is_empty() && (declared.is_empty() || mounts.volumes.is_empty()) {
             return Ok(mounts);
         }
 
-        let config = image.map(|(config, _)| config);
         let user = first_user(&self.config, &start.launch, config).map_err(invalid)?;
         let facts = volumes::ImageFacts {
             layers: image.map(|(_, rootfs)| volumes::layers_of(rootfs)).unwrap_or_default(),
-            declared: declared::volumes(&self.config, &start.task, config),
+            declared,
             is_root: user.is_none_or(|user| matches!(user.split(':').next(), Some("root" | "0"))),
         };
 
-        let add =
-            move |steps: &Steps, start: &Start| named_volumes.add_to(mounts, &steps.paths, start, &facts);
+        let add = move |steps: &Steps, start: &Start| {
+            if !named_volumes.is_empty() {
+                mounts = named_volumes.add_to(mounts, &steps.paths, start, &facts)?;
+            }
+            volumes::fill_inner_volumes(&steps.config, start, &mounts, &facts);
+            Ok(mounts)
+        };
         self.blocking(start, add).await
     }
 

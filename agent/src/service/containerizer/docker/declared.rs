@@ -59,9 +59,8 @@ fn needs_mount(spec: &ContainerSpec, target: &Path) -> bool {
     let Some(innermost) = enclosing.max_by_key(|volume| volume.target.components().count()) else {
         return spec.read_only_rootfs;
     };
-    // A writable tmpfs on a parent directory would hide the declared volume.
-    let is_writable_tmpfs = !innermost.read_only && matches!(innermost.source, VolumeSource::Memory(_));
-    is_writable_tmpfs && innermost.target != target
+    // A tmpfs on a parent directory would hide the declared volume.
+    matches!(innermost.source, VolumeSource::Memory(_)) && innermost.target != target
 }
 
 /// Sets `HOSTNAME`, unless it is set or the container is in the network of another one.

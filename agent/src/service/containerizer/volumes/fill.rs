@@ -24,14 +24,19 @@ use crate::config::Config;
 use crate::service::paths::Paths;
 
 /// The directory in the volume in which the files are built.
-const STAGING: &str = ".tepui-filling";
-const DIRECTORY: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
+pub(super) const STAGING: &str = ".tepui-filling";
+pub(super) const DIRECTORY: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 /// Keeps the other launches of a new service from seeing a part of the files.
-static TURN: Mutex<()> = Mutex::new(());
+pub(super) static TURN: Mutex<()> = Mutex::new(());
 
 pub(in super::super) fn has_paths_to_fill(start: &Start) -> bool {
     label(&start.task, FILL_TIME_LABEL).is_some()
+}
+
+/// The files get the image's owners, which only the host's root may hand out.
+pub(super) fn may_fill_host_paths(config: &Config, Start { confinement, .. }: &Start) -> bool {
+    confinement.may_be_host_root() && policy::config_for(config, confinement).user_namespace.is_none()
 }
 
 /// Fills those of the resolved `volumes` that are due. The container starts even if that fails. Blocks.
@@ -42,12 +47,11 @@ pub(in super::super) fn fill_host_paths(
     volumes: &[Volume],
     layers: &[PathBuf],
 ) {
-    // The files get the image's owners, which only the host's root may hand out.
-    let Start { task, confinement, .. } = start;
-    if !confinement.may_be_host_root() || policy::config_for(config, confinement).user_namespace.is_some() {
+    if !may_fill_host_paths(config, start) {
         return;
     }
 
+    let Start { task, confinement, .. } = start;
     let _turn = locking::lock(&TURN);
     let time = label(task, FILL_TIME_LABEL).unwrap_or_default();
     let mark = paths.fill_time(confinement.path.as_str());
@@ -84,13 +88,18 @@ fn use_up(time: &str, boot_time: f64, mark: &Path) -> io::Result<bool> {
     Ok(time.parse().is_ok_and(|time: f64| time >= boot_time))
 }
 
-/// Fills the directory at a real path, if it is empty. It works by descriptors, since containers may plant links.
-fn fill(path: &Path, layers: &[PathBuf], target: &Path) -> io::Result<()> {
+/// Opens the directory at a real path. Containers may plant links, so all work in it goes by its descriptor.
+pub(super) fn open_real(path: &Path) -> io::Result<File> {
     let directory = rustix::fs::open(path, DIRECTORY, Mode::empty())?;
     if real_path(&directory)? != path {
         return Err(io::Error::other("the path contains a symlink"));
     }
-    let directory = File::from(directory);
+    Ok(directory.into())
+}
+
+/// Fills the directory at a real path, if it is empty.
+fn fill(path: &Path, layers: &[PathBuf], target: &Path) -> io::Result<()> {
+    let directory = open_real(path)?;
     if !is_empty(&path_of(&directory))? {
         return Ok(());
     }
@@ -117,7 +126,7 @@ fn commit(directory: &File) -> io::Result<()> {
     directory.set_permissions(image.permissions())
 }
 
-fn path_of(directory: &File) -> PathBuf {
+pub(super) fn path_of(directory: &File) -> PathBuf {
     format!("/proc/self/fd/{}", directory.as_raw_fd()).into()
 }
 

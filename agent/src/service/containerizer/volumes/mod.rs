@@ -2,6 +2,7 @@
 //! runtime mounts the volumes.
 
 mod fill;
+mod inner;
 mod named;
 mod parse;
 mod persistent;
@@ -35,6 +36,7 @@ use crate::logic::{Launch, LaunchFailure, Program};
 use crate::service::nested_sandboxes;
 use crate::service::paths::{CONTAINERS, Paths, TASKS};
 pub(super) use fill::{fill_host_paths, has_paths_to_fill};
+pub(super) use inner::fill_inner_volumes;
 pub(super) use named::{ImageFacts, WantedNamedVolumes, layers_of};
 use parse::WantedVolume;
 pub(crate) use parse::{is_mounted_read_only, mounts_data, project_paths};
