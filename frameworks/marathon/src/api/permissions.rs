@@ -111,7 +111,7 @@ impl ApiRequest {
     /// Checks the permission for each app that a request concerns.
     pub(super) fn check_request(&self, request: &Request) -> Result<(), Refusal> {
         match request {
-            Request::Change(change) => self.check_change(change),
+            Request::Change(change) | Request::ChangeFiles(change) => self.check_change(change),
             Request::Kill { instances, .. } | Request::Wipe(instances) => {
                 audit_ids(instances.iter().map(|id| &id.app).collect::<BTreeSet<_>>());
                 instances.iter().try_for_each(|id| self.require(EditApp, &id.app))

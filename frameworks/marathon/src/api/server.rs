@@ -269,6 +269,10 @@ impl ApiRequest {
         tries: usize,
     ) -> Result<Option<Accepted>, Refusal> {
         self.check_change(&change)?;
+        if self.parameters.is_set("keepInstances", false) {
+            return Ok(Some(self.leader.event_loop.request(logic::Request::ChangeFiles(change)).await??));
+        }
+
         let group = group_of(&change);
         let awaits_ports = self.parameters.is_set("awaitPorts", false);
         let start_periods = self.parameters.start_periods();

@@ -164,6 +164,9 @@ impl Api {
             {
                 item["restartKeepsRoots"] = new.spec.may_reuse_roots(&old.spec).into();
             }
+            if dry_run.after.run_spec(&id).is_some_and(|(_, new)| view.can_keep_instances(&id, new)) {
+                item["canKeepInstances"] = true.into();
+            }
             if let Some(blocker) = blockers.get(&id) {
                 item["blocker"] = json!(blocker);
             }

@@ -57,6 +57,8 @@ pub enum CheckEvent {
 pub enum Request {
     /// Create, change and delete apps and groups.
     Change(Change),
+    /// Change only the project files of Compose services, which keep their instances.
+    ChangeFiles(Change),
     /// Kill some instances. They are replaced unless `scale` is set.
     Kill {
         /// Instances that are gone already are ignored.

@@ -7,6 +7,7 @@
 //! A pod is treated as an app whose instances have several tasks. Only `instance_tasks`, `tasks` and `task_ends` deal
 //! with single tasks. Elsewhere in this module, an app may also be a pod.
 
+mod added_files;
 mod addresses;
 mod adoption;
 mod agents;
@@ -307,6 +308,7 @@ impl State {
     ) -> Result<Accepted, RequestError> {
         match request {
             Request::Change(change) => self.change(now, change, out),
+            Request::ChangeFiles(change) => self.change_files(change, out),
             Request::Kill { instances, scale, force, author } => {
                 self.kill_chosen(now, instances, scale.then_some(author), force, out)
             }

@@ -1,5 +1,6 @@
 //! Tests that replicas keep their room and their files, and when they give them up.
 
+mod added_files;
 mod closed_agents;
 mod fixture;
 mod losses;
