@@ -26,6 +26,7 @@ mod transfers;
 mod trash;
 mod usage;
 mod validate;
+mod volume_content;
 mod volumes;
 
 use std::sync::Arc;
@@ -258,9 +259,13 @@ impl Api {
                     let body = self.bodies.read(request).await?;
                     return volumes::locate(self, &query, &caller, &body).await;
                 }
+                if matches!(query.get("action"), Some("fill" | "copy")) {
+                    let body = self.bodies.read(request).await?;
+                    return Box::pin(volume_content::handle(self, &query, &caller, &body)).await;
+                }
                 if matches!(
                     query.get("action"),
-                    Some("compare" | "overwrite" | "list" | "inspect" | "writes")
+                    Some("compare" | "edits" | "overwrite" | "list" | "inspect" | "writes")
                 ) {
                     let body = self.bodies.read(request).await?;
                     return volumes::compare(self, &query, &caller, &body).await;

@@ -58,14 +58,14 @@ pub(super) async fn list(api: &Api, caller: &Caller) -> Result<Response<Body>, E
 }
 
 /// Records in the audit entry which volume a request concerns.
-fn audit_volume(path: &VolumePath) {
+pub(super) fn audit_volume(path: &VolumePath) {
     serving::audit::set_target([path]);
     serving::audit::add_paths([security::access::Path::of(&path.to_string())]);
 }
 
 /// `action=compare&volume=PATH` with a [`Listing`]. The response reveals volume data, so viewers are refused.
 /// `action=overwrite` resolves conflicts in the project's favour. `action=list` and `inspect` return the copied files,
-/// and `writes` those that containers have written.
+/// and `writes` those that containers have written. `action=edits` returns the files that a copy would replace.
 pub(super) async fn compare(
     api: &Api,
     query: &Query,
@@ -103,10 +103,13 @@ pub(super) async fn compare(
         return Ok(with_type(StatusCode::OK, media::JSON, json!(writes).to_string().into()));
     }
 
-    let find = if overwrites { NamedVolumes::allow_overwrite } else { NamedVolumes::find_conflicts };
-    let conflicts =
-        blocking(move || find(&store, &path, &listing)).await?.map_err(|error| refusal(&error))?;
-    Ok(with_type(StatusCode::OK, media::JSON, json!(conflicts).to_string().into()))
+    let find = match query.get("action") {
+        Some("overwrite") => NamedVolumes::allow_overwrite,
+        Some("edits") => NamedVolumes::find_edits,
+        _ => NamedVolumes::find_conflicts,
+    };
+    let files = blocking(move || find(&store, &path, &listing)).await?.map_err(|error| refusal(&error))?;
+    Ok(with_type(StatusCode::OK, media::JSON, json!(files).to_string().into()))
 }
 
 /// `action=locate&stack=NAME` with a list of host paths. The response has the [`HostPath`] of each that the stack may mount.
@@ -185,7 +188,7 @@ pub(super) async fn change(
         }
         _ => {
             return Err(bad_request(
-                "'action' must be create, delete, compare, overwrite, list, inspect, writes or locate",
+                "'action' must be create, delete, fill, copy, compare, edits, overwrite, list, inspect, writes or locate",
             ));
         }
     };

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use coordination::HostPort;
 use tokio::sync::watch;
 
+use super::containerizer::Prepuller;
 use super::transfers::Transfers;
 use super::{AgentPolicy, DiskUsage, ExecutorAccess, ExecutorStreams, Handle, ImageSharing, Paths, Sessions};
 use crate::containerizer::{Containerizer, ImageCache};
@@ -22,7 +23,7 @@ pub(crate) struct AgentContext {
     /// None with the components of tests.
     pub(crate) transfers: Option<Arc<Transfers>>,
     /// None with the components of tests.
-    pub(crate) runtime: Option<Arc<runtime::Runtime>>,
+    pub(crate) prepuller: Option<Arc<Prepuller>>,
     pub(crate) disk: DiskUsage,
     pub(crate) policy: AgentPolicy,
     pub(crate) sessions: Sessions,

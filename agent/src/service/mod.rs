@@ -38,6 +38,7 @@ mod waiters;
 
 pub use checkpoint::{CheckpointError, CheckpointStore, FileStore, MemoryStore, Strictness};
 pub(crate) use confinement::Confinement;
+pub(crate) use containerizer::LayerWork;
 pub(crate) use containerizer::admission::refusals;
 pub(crate) use containerizer::host_paths;
 pub use containerizer::images_of_residents;

@@ -240,7 +240,7 @@ async fn begin(
         containers: parts.containers.clone(),
         images: parts.images.clone(),
         image_sharing: image_sharing.clone(),
-        runtime: prepuller.as_ref().map(|puller| puller.runtime()),
+        prepuller: prepuller.clone(),
         disk: DiskUsage::default(),
         policy,
         executors: executors.clone(),

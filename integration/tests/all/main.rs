@@ -104,5 +104,6 @@ mod tunnels;
 mod unreachable;
 mod upgrade;
 mod virtual_addresses;
+mod volume_content;
 mod volumes;
 mod year;

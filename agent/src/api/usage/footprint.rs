@@ -127,7 +127,7 @@ fn start_walks(api: &Api, view: &View, executors: &[Measured]) -> Vec<JoinHandle
 
     let view = Arc::new(view.clone());
     let walks = executors.iter().filter_map(|measured| {
-        let runtime = api.context.runtime.clone()?;
+        let runtime = api.context.prepuller.as_ref()?.runtime();
         let run = measured.executor.run.clone();
         let view = view.clone();
         let paths = api.context.paths.clone();

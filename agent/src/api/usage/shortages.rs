@@ -69,7 +69,8 @@ fn read(measured: &Measured) -> Option<Reading> {
 }
 
 fn count_all_processes(api: &Api) -> Option<ProcessCount> {
-    let layout = &api.context.runtime.as_ref()?.host().layout;
+    let runtime = api.context.prepuller.as_ref()?.runtime();
+    let layout = &runtime.host().layout;
     let common = layout.common_limit(&api.config.cgroups_root, Supply::Processes)?;
     Some(ProcessCount { used: common.used().ok()??, limit: common.current().ok()?? })
 }

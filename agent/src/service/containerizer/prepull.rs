@@ -1,12 +1,14 @@
 //! Pulls images ahead of their tasks, on the master's request and under the same rules as a launch.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use background::JoinSet;
 use locking::lock;
 use model::image_pull::{MAX_PULLS, Resolution};
+use model::project_files::PulledImage;
 use security::access::Path;
 use tokio::sync::{mpsc, watch};
 use wire::link::{FromAgent, ImageStatus, PullImage};
@@ -15,10 +17,11 @@ use super::fence;
 use super::image::WantedImage;
 use super::outcome::{blocking, failed, invalid};
 use super::provisioner::{Provisioner, check_cpu};
+use super::pulled::{self, LayerWork, RecentPulls};
 use super::pulls::PullProgress;
 use super::steps::Steps;
 use crate::logic::{LaunchFailure, LaunchFailureKind};
-use crate::service::disk::{DiskGuard, bounded_team};
+use crate::service::disk::{DISK_REMEDY, DiskGuard, bounded_team};
 use crate::service::grants::AgentPolicy;
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
@@ -29,11 +32,12 @@ pub(crate) struct Prepuller {
     policy: AgentPolicy,
     /// The pulls of each top-level path.
     running: Mutex<BTreeMap<Path, JoinSet<()>>>,
+    recent: Arc<RecentPulls>,
 }
 
 impl Prepuller {
     pub(super) fn new(steps: Arc<Steps>, policy: AgentPolicy) -> Prepuller {
-        Prepuller { steps, policy, running: Mutex::default() }
+        Prepuller { steps, policy, running: Mutex::default(), recent: Arc::default() }
     }
 
     /// The names of the images that were used last.
@@ -51,6 +55,25 @@ impl Prepuller {
 
     pub(crate) fn disk_guard(&self) -> Arc<DiskGuard> {
         self.steps.disk_guard.clone()
+    }
+
+    /// Gives `work` the layers of an image that was just pulled, for a volume in this directory.
+    pub(crate) async fn lend(
+        &self,
+        image: &PulledImage,
+        volume: PathBuf,
+        work: LayerWork,
+    ) -> Result<(), String> {
+        let confinement = self.policy.confinement(&[Path::parse(&image.path)?], None)?;
+        let team = bounded_team(&confinement.path, confinement.restrictions());
+        if let Some(excess) = team.and_then(|team| self.steps.disk_guard.excess(&team, [volume].into_iter()))
+        {
+            return Err(format!("{excess}; {DISK_REMEDY}"));
+        }
+
+        let wanted = self.recent.find(image).ok_or("the image was not pulled first")?;
+        let lent = Box::pin(pulled::lend(self.steps.clone(), &confinement, wanted, work));
+        lent.await.map_err(|failure| failure.message)
     }
 
     /// Starts a pull, which reports to `outbox`. The store merges it with equal ones.
@@ -71,7 +94,9 @@ impl Prepuller {
         }
 
         let progress = Arc::new(PullProgress::default());
-        let pulling = Box::pin(pull(self.steps.clone(), self.policy.clone(), request, progress.clone()));
+        let recent = self.recent.clone();
+        let pulling =
+            Box::pin(pull(self.steps.clone(), self.policy.clone(), recent, request, progress.clone()));
         pulls.spawn(async move {
             let pulled = tokio::select! {
                 pulled = pulling => pulled,
@@ -99,6 +124,7 @@ impl Prepuller {
 async fn pull(
     steps: Arc<Steps>,
     policy: AgentPolicy,
+    recent: Arc<RecentPulls>,
     request: PullImage,
     progress: Arc<PullProgress>,
 ) -> Result<Option<Resolution>, LaunchFailure> {
@@ -118,8 +144,10 @@ async fn pull(
         steps.disk_guard.track(team.clone(), None);
     }
     let app = confinement.image_grantee();
-    let image = steps.provisioner.pull_image(&confinement, app, wanted_image, fence, progress).await?;
+    let image =
+        steps.provisioner.pull_image(&confinement, app, wanted_image.clone(), fence, progress).await?;
     let image = blocking(move || check_cpu(&name, &image).map(|()| image)).await??;
+    recent.add(&path, wanted_image);
 
     let Some(team) = team else {
         steps.provisioner.inventory.lease(image);

@@ -28,6 +28,7 @@ use super::image_users::{ImageUsers, Workload, runs_apps};
 use super::inventory::Inventory;
 use super::kept_root::WantedRoot;
 use super::outcome::{SharedMetrics, blocking, failed, invalid};
+use super::pulled::LayerWork;
 use super::pulls::{PullProgress, Pulls};
 use super::resolution;
 use super::start::Start;
@@ -295,6 +296,17 @@ impl Provisioner {
         } else {
             Rootfs::Overlay { lower: snapshot.lower, upper: snapshot.upper, work: snapshot.work }
         })
+    }
+
+    /// Gives `work` the layers of an image. `directory` is created for a snapshot, and removed again. Blocks.
+    pub(super) fn with_layers(&self, image: &Image, directory: &Path, work: LayerWork) -> Result<(), String> {
+        create_private(directory)
+            .map_err(|error| format!("can't create {}: {error}", directory.display()))?;
+        let snapshot = self.store.snapshot(image, directory).map_err(|error| error_chain(&error));
+        let done = snapshot.and_then(|snapshot| {
+            work(if snapshot.lower.is_empty() { vec![snapshot.upper] } else { snapshot.lower })
+        });
+        done.and(remove_snapshot(&self.store, directory))
     }
 
     /// Requires that a local image is in a directory that the operator allows.

@@ -1,4 +1,4 @@
-//! Fills a volume that is still empty from the image of a later container, as Docker does.
+//! Fills a volume that is still empty from an image, as Docker does: before a deploy starts its users, and at a launch.
 //!
 //! Running containers have mounted `data`, so it can't be replaced like the first content. The files are built elsewhere,
 //! wait in `filling`, and are renamed into `data` one by one. After a crash the next launch renames the rest.
@@ -13,6 +13,7 @@ use model::named_volumes::VolumePath;
 use rustix::fs::{CWD, RenameFlags};
 use rustix::io::Errno;
 
+use super::receipt::RECEIPT_FILE;
 use super::{NamedVolumeError, NamedVolumes};
 use crate::service::checkpoint::{Directories, failed, remove_tree};
 use crate::service::random::random;
@@ -28,6 +29,33 @@ impl NamedVolumes {
         let directory = self.directory(path);
         let locked = File::open(&directory).and_then(|file| file.lock().map(|()| file));
         Ok(locked.map_err(|error| failed("lock", &directory, error))?)
+    }
+
+    /// Whether a deploy may offer a volume an image's files: it is empty, and was neither imported nor restored.
+    pub(crate) fn is_blank(&self, path: &VolumePath) -> Result<bool, NamedVolumeError> {
+        let directory = self.directory(path);
+        if !self.verify(path) {
+            return Err(NamedVolumeError::Missing(path.clone()));
+        }
+        if self.is_sealed(path) || directory.join(RECEIPT_FILE).exists() {
+            return Ok(false);
+        }
+
+        let data = directory.join("data");
+        Ok(!data.exists() || is_empty(&data).map_err(|error| failed("list", &data, error))?)
+    }
+
+    /// Fills a [blank](Self::is_blank) volume before its containers start.
+    pub(crate) fn fill_if_blank(
+        &self,
+        path: &VolumePath,
+        seed: impl Fn(&Path) -> Result<bool, SnapshotError>,
+    ) -> Result<(), NamedVolumeError> {
+        if !self.is_blank(path)? {
+            return Ok(());
+        }
+        self.open(path, &seed)?;
+        self.fill_if_empty(path, seed)
     }
 
     /// Fills an [opened](Self::open) volume if it has no entries. `seed` fills an empty directory, and returns whether the
@@ -191,6 +219,29 @@ mod tests {
         let metadata = volume.data.metadata().unwrap();
         assert_eq!((metadata.ino(), metadata.mode() & MODE_BITS), (inode, 0o750));
         assert!(is_empty(&volume.work.path().join(DESTROYED)).unwrap());
+    }
+
+    #[test]
+    fn a_deploy_fills_a_new_volume_from_the_first_image_with_files() {
+        let volume = Fixture::new();
+        fs::remove_dir(&volume.data).unwrap();
+        volume.volumes.fill_if_blank(&volume.path, |_| Ok(false)).unwrap();
+        for file in ["a", "b"] {
+            let seed = |into: &Path| Ok(fs::write(into.join(file), "image").is_ok());
+            volume.volumes.fill_if_blank(&volume.path, seed).unwrap();
+        }
+        assert_eq!(volume.files(), ["a=image"]);
+    }
+
+    #[test]
+    fn a_deploy_gives_an_imported_volume_nothing_even_if_it_is_empty() {
+        let volume = Fixture::new();
+        let staged = volume.work.path().join("staged");
+        fs::create_dir_all(staged.join("data")).unwrap();
+        volume.volumes.install(&volume.path, &staged, "run", true, None).unwrap();
+        let seed = |into: &Path| Ok(fs::write(into.join("a"), "image").is_ok());
+        volume.volumes.fill_if_blank(&volume.path, seed).unwrap();
+        assert!(volume.files().is_empty());
     }
 
     #[test]

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read as _};
-use std::os::unix::fs::fchown;
+use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use model::named_volumes::VolumePath;
@@ -371,6 +371,44 @@ impl NamedVolumes {
         listing: &Listing,
     ) -> Result<BTreeSet<String>, NamedVolumeError> {
         self.with_project(path, |volume| volume.find_conflicts(listing))
+    }
+
+    /// The files of a listing that would replace those in the volume, which no container has changed.
+    pub(crate) fn find_edits(
+        &self,
+        path: &VolumePath,
+        listing: &Listing,
+    ) -> Result<BTreeSet<String>, NamedVolumeError> {
+        self.with_project(path, |volume| {
+            let mut edits = BTreeSet::new();
+            for (file, hash) in &listing.files {
+                if volume.judge(file, hash)? == Some(Verdict::Replace) {
+                    edits.insert(file.clone());
+                }
+            }
+            Ok(edits)
+        })
+    }
+
+    /// Copies a project's files into a volume that containers have mounted. `owners` has relative paths.
+    pub(crate) fn deliver(
+        &self,
+        path: &VolumePath,
+        source: ProjectSource,
+        about: CopiedDirectory,
+        owners: &Owners,
+    ) -> Result<(), NamedVolumeError> {
+        if self.is_sealed(path) {
+            return Err(NamedVolumeError::Sealed(path.clone()));
+        }
+
+        // A user other than root has become the owner by mounting the directory, and must be able to read the files.
+        let data = self.directory(path).join("data");
+        let top = Path::new(about.only.as_deref().unwrap_or_default());
+        let opened = Tree::open(&data).and_then(|tree| File::from(tree.directory(top, false)?).metadata());
+        let keeps_owners = opened.map_err(|error| failed("open", &data.join(top), error))?.uid() == 0;
+        self.copy_project(path, ProjectCopy { source, about, keeps_owners })?;
+        self.set_directories(path, Path::new(""), owners, keeps_owners)
     }
 
     /// The files that came from a project. With `inspects`, all are read to tell whether a container has written any.

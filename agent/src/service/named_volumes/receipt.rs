@@ -16,7 +16,7 @@ use super::project_records::{load, store};
 use super::{NamedVolumeError, NamedVolumes, lock_for_change};
 use crate::service::checkpoint::{CheckpointError, failed};
 
-const RECEIPT_FILE: &str = "installed";
+pub(super) const RECEIPT_FILE: &str = "installed";
 
 /// It is stored, so later versions may only add fields.
 #[derive(Serialize, Deserialize)]

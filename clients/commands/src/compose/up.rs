@@ -85,6 +85,12 @@ pub(super) fn describe(command: Command) -> Command {
             switch("no_recreate", "Don't update services that run").conflicts_with("force_recreate"),
             switch("always_recreate_deps", "Replace the instances of the named services' dependencies")
                 .conflicts_with("no_recreate"),
+            switch(
+                "renew_anon_volumes",
+                "Like --force_recreate, and move the anonymous volumes to the trash",
+            )
+            .short('V')
+            .conflicts_with("no_recreate"),
             switch("remove_orphans", "The same as --prune"),
             repeatable("scale", "SERVICE=NUMBER", "Number of instances of a service; repeatable"),
             repeatable("no_attach", "SERVICE", "Don't print the output of this service; repeatable"),
@@ -126,7 +132,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
             named: all_values(matches, "service"),
             no_deps: matches.get_flag("no_deps"),
             scale: read_scale(matches)?,
-            recreate: matches.get_flag("force_recreate"),
+            recreate: matches.get_flag("force_recreate") || matches.get_flag("renew_anon_volumes"),
+            renew_volumes: matches.get_flag("renew_anon_volumes"),
             recreated_dependencies: read_recreated_dependencies(matches, options)?,
             no_recreate: matches.get_flag("no_recreate"),
         },

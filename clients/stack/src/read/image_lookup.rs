@@ -73,13 +73,16 @@ pub async fn insist(
 }
 
 /// Waits for the pull on one agent.
-async fn pull(master: &Master, request: &PullRequest) -> anyhow::Result<()> {
+pub async fn pull(master: &Master, request: &PullRequest) -> anyhow::Result<()> {
+    // A stored image is there at once.
+    let mut pause = POLL_INTERVAL / 32;
     loop {
         let response = master.send(&json_request(ROUTE, &json!(request)), "digests").await?;
         match serde_json::from_slice::<PullResponse>(&response.body)?.agents.pop() {
-            Some(pull) if pull.state == PullState::Pulling => tokio::time::sleep(POLL_INTERVAL).await,
+            Some(pull) if pull.state == PullState::Pulling => tokio::time::sleep(pause).await,
             Some(pull) if pull.state != PullState::Present => anyhow::bail!("{}", pull.message),
             _ => return Ok(()),
         }
+        pause = POLL_INTERVAL.min(pause * 2);
     }
 }

@@ -1,9 +1,11 @@
 //! Has an agent compare a directory of the project with its volume.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context as _;
 use client::{Agent, Master, json_request, parse};
+use http::StatusCode;
+use http_client::HttpResponse;
 use model::project_files::{CopiedFiles, Listing};
 
 use crate::Clients;
@@ -46,6 +48,16 @@ pub(super) async fn compare(
         dropped = copied.compare(&project, &empty.directory);
     }
 
+    let new_files = files.iter().map(|(path, _)| path).filter(|path| !copied.files.contains_key(*path));
+    let mut added: BTreeSet<String> = new_files.cloned().collect();
+    if !added.is_empty()
+        && (!conflicts.files.is_empty()
+            || !dropped.removed.is_empty()
+            || needs_launch(master, agent, volume, &empty, &files).await?)
+    {
+        added.clear();
+    }
+
     let mut merge = Ok(Merge::default());
     if comparison.overwrites || !conflicts.files.is_empty() {
         let project = files.into_iter().collect();
@@ -57,11 +69,32 @@ pub(super) async fn compare(
         object: directory.object,
         agent: agent.clone(),
         volume: volume.clone(),
+        target: directory.target.clone(),
+        added,
         conflicts,
         dropped,
         merge,
         overwrites: comparison.overwrites,
     })
+}
+
+/// Whether one of these files would replace the volume's, or only a launch can copy them.
+async fn needs_launch(
+    master: &Master,
+    agent: &Agent,
+    volume: &str,
+    empty: &Listing,
+    files: &[(String, String)],
+) -> anyhow::Result<bool> {
+    for batch in files.chunks(BATCH) {
+        let part = Listing { files: batch.iter().cloned().collect(), ..empty.clone() };
+        let reply = post(master, agent, "edits", volume, &part).await?;
+        // An agent of 74e92c32f knows neither this action nor `copy`. Until level 3.
+        if reply.status == StatusCode::BAD_REQUEST || !read::<Vec<String>>(agent, &reply)?.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Posts a listing to an agent's `/api/volumes` with this action, and parses the response.
@@ -72,9 +105,22 @@ pub async fn request<T: client::Response>(
     volume: &str,
     listing: &Listing,
 ) -> anyhow::Result<T> {
+    read(agent, &post(master, agent, action, volume, listing).await?)
+}
+
+async fn post(
+    master: &Master,
+    agent: &Agent,
+    action: &str,
+    volume: &str,
+    listing: &Listing,
+) -> anyhow::Result<HttpResponse> {
     let path = format!("/api/volumes?action={action}&volume={volume}");
     let request = json_request(&path, &serde_json::to_value(listing)?);
-    let reply = master.client_for(agent)?.send(&request).await?;
+    Ok(master.client_for(agent)?.send(&request).await?)
+}
+
+fn read<T: client::Response>(agent: &Agent, reply: &HttpResponse) -> anyhow::Result<T> {
     let host = &agent.hostname;
     anyhow::ensure!(reply.status.is_success(), "{host} responded with {} {}", reply.status, reply.message());
     Ok(parse(&reply.body)?)

@@ -7,6 +7,7 @@ pub mod kept_images;
 pub mod notes;
 pub mod outdated_secrets;
 pub mod phases;
+pub mod prepare_volumes;
 pub mod project_files;
 pub mod record;
 pub mod recovery;
@@ -81,7 +82,7 @@ pub async fn create_resources(clients: &Clients, plan: &Plan) -> anyhow::Result<
     if plan.has_changes() {
         Box::pin(secrets::store(master, &plan.stack, |_| true)).await?;
     }
-    Ok(())
+    Box::pin(prepare_volumes::run(clients, plan)).await
 }
 
 type Step<'a> = (&'a Object, &'a Action);

@@ -1,5 +1,6 @@
 //! The project's files on their way into containers.
 
+pub mod additions;
 pub mod edited_files;
 pub mod in_place;
 pub mod merge;

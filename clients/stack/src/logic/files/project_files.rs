@@ -120,6 +120,10 @@ pub struct FileChanges {
     pub object: usize,
     pub agent: Agent,
     pub volume: String,
+    /// The directory's mount point.
+    pub target: String,
+    /// The files that the volume has never had, if it would lose or replace none, and its agent can add them at once.
+    pub added: BTreeSet<String>,
     /// The files that both sides have changed, with the project's hashes.
     pub conflicts: Listing,
     pub dropped: Dropped,
@@ -272,7 +276,7 @@ fn report_conflicts(
 }
 
 /// The number of files with the first few names, such as `2 files (a, b)`.
-fn count(files: &BTreeSet<String>) -> String {
+pub fn count(files: &BTreeSet<String>) -> String {
     let mut names = Vec::from_iter(files.iter().take(MAX_NAMED).map(String::as_str)).join(", ");
     if files.len() > MAX_NAMED {
         names += ", ...";

@@ -71,6 +71,8 @@ pub struct Differences {
     pub changes: Vec<Vec<FieldChange>>,
     /// See [`Diff::restart_keeps_roots`]; by the ids of apps.
     pub restart_keeps_roots: BTreeMap<String, bool>,
+    /// The ids of the apps with [`Diff::can_keep_instances`].
+    pub can_keep_instances: BTreeSet<String>,
 }
 
 /// The message of a scheduler that has no room to store the definitions.
@@ -136,10 +138,10 @@ impl Located<'_> {
 }
 
 impl Replies {
-    fn restart_keeps_roots(&self, stack: &Stack) -> BTreeMap<String, bool> {
+    /// The reply for each app, with its id.
+    fn by_app<'a>(&'a self, stack: &'a Stack) -> impl Iterator<Item = (String, &'a Diff)> {
         let apps = stack.objects.iter().filter(|object| object.kind == Kind::App);
-        let diffs = self.workloads.iter().flat_map(|diff| &diff.apps);
-        apps.zip(diffs).filter_map(|(app, diff)| Some((app.id.clone(), diff.restart_keeps_roots?))).collect()
+        apps.map(|app| app.id.clone()).zip(self.workloads.iter().flat_map(|diff| &diff.apps))
     }
 
     /// The changed fields of each object. There are none for networks, and for definitions that are refused. Instances that
@@ -219,9 +221,16 @@ pub fn compare(
     match facts.answers.dry_runs.get_or_ask(run, |run| Question::DryRun(Box::new(run)))? {
         Ok(replies) => {
             let changes = replies.changes(located, &facts.snapshot, findings);
+            let apps = || replies.by_app(located.stack);
             return Ok(Differences {
                 changes,
-                restart_keeps_roots: replies.restart_keeps_roots(located.stack),
+                restart_keeps_roots: apps()
+                    .filter_map(|(id, diff)| Some((id, diff.restart_keeps_roots?)))
+                    .collect(),
+                can_keep_instances: apps()
+                    .filter(|(_, diff)| diff.can_keep_instances)
+                    .map(|(id, _)| id)
+                    .collect(),
             });
         }
         Err(DiskFull(message)) if skipped.is_empty() => return Err(anyhow::anyhow!("{message}").into()),

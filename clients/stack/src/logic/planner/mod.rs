@@ -23,3 +23,5 @@ pub mod snapshot;
 pub mod source;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod volume_tests;

@@ -20,6 +20,7 @@ use super::findings::Findings;
 use super::job_order::JobOrder;
 use super::removal::{Removal, Stop};
 use super::snapshot::{Key, Snapshot};
+use crate::logic::files::additions::Addition;
 use crate::logic::files::project_files::FileChanges;
 use crate::logic::files::secrets::NewSecret;
 use crate::logic::health::broken::Broken;
@@ -28,6 +29,8 @@ use crate::logic::network::default_route::NewClaim;
 use crate::logic::network::separation::Transition;
 use crate::logic::network::separation::widening::Widening;
 use crate::logic::placement::PlacedVolume;
+use crate::logic::volumes::fills::Fill;
+use crate::logic::volumes::renewal::Renewal;
 use crate::logic::volumes::schedules::ScheduleChange;
 use crate::logic::volumes::succession::Predecessor;
 
@@ -83,7 +86,11 @@ pub struct Plan {
     pub given_up: Vec<VolumeRecord>,
     /// Whether no agent suits all members of a placement set.
     pub lacks_agent: bool,
+    pub fills: Vec<Fill>,
+    pub renewal: Renewal,
     pub files: Vec<FileChanges>,
+    /// The actions of their services are [`Action::Keep`], although those get new definitions.
+    pub additions: Vec<Addition>,
     pub schedules: Vec<ScheduleChange>,
     pub secrets: Vec<NewSecret>,
     pub new_claim: Option<NewClaim>,
@@ -153,6 +160,7 @@ impl Plan {
             || !self.former_kinds.is_empty()
             || !self.volumes.is_empty()
             || !self.given_up.is_empty()
+            || !self.additions.is_empty()
             || !self.schedules.is_empty()
             || !self.secrets.is_empty()
             || !self.removal.is_empty()
@@ -178,7 +186,13 @@ impl Plan {
             format!("~ volume {}: starts empty, in place of that on {}", old.path, old.host)
         };
         lines.extend(self.given_up.iter().map(replace));
+        lines.extend(
+            self.renewal.volumes.iter().map(|volume| {
+                format!("~ volume {}: starts over, and its data goes to the trash", volume.path)
+            }),
+        );
         // Services that share a volume have the same changes.
+        lines.extend(self.additions.iter().map(Addition::describe).collect::<BTreeSet<String>>());
         lines.extend(self.files.iter().flat_map(FileChanges::describe).collect::<BTreeSet<String>>());
         lines.extend(self.schedules.iter().map(ScheduleChange::describe));
         lines.extend(self.secrets.iter().map(|secret| format!("+ secret {}", secret.path)));

@@ -35,7 +35,7 @@ use crate::logic::definitions::{
     deployed, dockerenv, mount_diff, mount_points, privileges, restarts, retranslation, unrecognized, workers,
 };
 use crate::logic::files::project_files::{self, Directory};
-use crate::logic::files::{in_place, outdated_secrets, secrets};
+use crate::logic::files::{additions, in_place, outdated_secrets, secrets};
 use crate::logic::images::{pull_secret, separate_jobs};
 use crate::logic::inputs;
 use crate::logic::network::default_route::{Assignment, shadowing};
@@ -45,7 +45,9 @@ use crate::logic::network::{
 };
 use crate::logic::placement::hosts::Hosts;
 use crate::logic::placement::{self, capacity, requirements};
-use crate::logic::volumes::{namesakes, renames, schedules, shared_paths, succession, volume_owners};
+use crate::logic::volumes::{
+    fills, namesakes, renames, renewal, schedules, shared_paths, succession, volume_owners,
+};
 
 /// Makes the plan, and runs all checks on it.
 pub fn plan(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Findings)> {
@@ -100,6 +102,10 @@ pub fn plan(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Fi
         hazards::check(&plan, &options, &mut findings);
     }
 
+    if let Some(project) = source.project() {
+        plan.fills = fills::find(&plan, agents);
+        plan.renewal = renewal::find(facts, &plan, project, &options.selection, &mut findings);
+    }
     plan.origin = facts.origin.clone();
     plan.remarks.extend(remark);
     if facts.has_agents {
@@ -285,7 +291,7 @@ fn draft(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Findi
         let repeated = &mut Findings::default();
         differences = dry_run::compare(facts, located, &skipped, &secrets, repeated)?;
     }
-    let Differences { changes, restart_keeps_roots } = differences;
+    let Differences { changes, restart_keeps_roots, can_keep_instances } = differences;
 
     let mut plan = Plan {
         stack,
@@ -307,6 +313,7 @@ fn draft(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Findi
     plan.unrecognized = unrecognized::restart(&mut plan.stack, &changes);
     add_actions(&mut plan, changes, snapshot);
     if let Some(project) = source.project() {
+        additions::find(facts, &mut plan, &directories, &can_keep_instances, options)?;
         options.selection.adapt(&mut plan, project, snapshot)?;
     }
     if source.is_compose() {
@@ -352,6 +359,11 @@ fn add_file_changes(
         }
     }
     plan.files = files;
+    // A launch brings the new files itself.
+    plan.additions.retain(|addition| {
+        let index = addition.directory.object;
+        !plan.actions[index].is_change() && !plan.skipped.contains(&plan.stack.objects[index].id)
+    });
     Ok(())
 }
 

@@ -26,6 +26,8 @@ pub struct ServiceSelection {
     /// The services that `--always-recreate-deps` applies to.
     pub recreated_dependencies: Vec<String>,
     pub no_recreate: bool,
+    /// Whether the recreated services start with new anonymous volumes.
+    pub renew_volumes: bool,
 }
 
 impl ServiceSelection {
