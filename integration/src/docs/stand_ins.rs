@@ -45,5 +45,6 @@ fn nginx() -> Image {
     busybox()
         .layer(layer.file("etc/nginx/nginx.conf", NGINX_CONFIGURATION))
         .config("Cmd", json!(["/usr/sbin/nginx", "-g", "daemon off;"]))
+        .config("ExposedPorts", json!({"80/tcp": {}}))
         .config("StopSignal", json!("SIGQUIT"))
 }
