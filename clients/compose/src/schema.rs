@@ -75,6 +75,8 @@ const SERVICE_KEYS: &[Row] = &[
     works("environment", Before(short::environment, &Any))
         .remark("a warning for Swarm's templates, or a loss if the service is written for Swarm"),
     works("command entrypoint", COMMAND),
+    works("post_start pre_stop", List(&HOOK))
+        .remark("they also run when the cluster restarts or moves the service"),
     works("extra_hosts", HOSTS),
     works("pull_policy", After(&Text, short::pull_policy)).remark("a warning for `never` and for intervals"),
     works("env_file label_file", OneOrList(&Before(short::path, &ENV_FILE))),
@@ -122,6 +124,12 @@ const EXTENDS: Shape =
     Record(&[works("service", Required(&Text)), works("file", LOCAL_FILE).remark("an error for a URL")]);
 const ENV_FILE: Shape =
     Record(&[works("path", Required(&Path)), works("required", Flag), works("format", Choice("raw"))]);
+const HOOK: Shape = Record(&[
+    works("command", Required(&COMMAND)),
+    works("user working_dir", Text),
+    works("privileged", Flag),
+    works("environment", Before(short::environment, &Any)),
+]);
 const DEVICE: Shape = Record(&[works("source", Required(&Text)), works("target permissions", Text)]);
 const FILE_MOUNT: Shape =
     Record(&[works("source", Required(&Text)), works("target uid gid", Text), works("mode", Mode)]);

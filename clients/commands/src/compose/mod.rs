@@ -42,12 +42,13 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandError, CommandResult, Invocation, block_on, failed};
 use command_line::logging::Level;
-use command_line::{names, print};
+use command_line::names;
 use compose::Options;
 use stack::Clients;
 
 use crate::stack::arguments::{add_args, args, default_options, options, warn};
 use crate::stack::connect;
+use crate::stack::stop_timeout::{self, stop_timeout_argument};
 
 /// A subcommand that needs a cluster. Unlike the members of other groups, it also gets the arguments before its name.
 struct Verb {
@@ -92,11 +93,6 @@ fn services_argument() -> Arg {
 fn format_argument() -> Arg {
     let format = Arg::new("format").long("format").value_parser(["table", "json"]).default_value("table");
     format.value_name("FORMAT").help("Output format")
-}
-
-/// Compose's grace period for one command.
-fn stop_timeout_argument() -> Arg {
-    Arg::new("stop_timeout").long("timeout").short('t').value_name("SECONDS").hide(true)
 }
 
 fn with_clients<T>(
@@ -149,12 +145,12 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         add_args(&mut options, verb_matches);
         return config::run(verb_matches, &options);
     };
-    if matches!(verb_matches.try_get_one::<String>("stop_timeout"), Ok(Some(_))) {
-        print::note("tepui: warning: --timeout has no effect; set the service's stop_grace_period");
-    }
     // Standard input is read once here, because some verbs load the project twice.
     if options.files.iter().any(|path| path == Path::new("-")) {
         options.stdin = Some(compose::read(Path::new("-")).map_err(failed)?);
     }
-    (verb.run)(&invocation.flags(&verb.flags, verb_matches, Level::Command)?, verb_matches, &options)
+
+    let mut flags = invocation.flags(&verb.flags, verb_matches, Level::Command)?;
+    stop_timeout::add_to_flags(verb_matches, &mut flags);
+    (verb.run)(&flags, verb_matches, &options)
 }

@@ -2,6 +2,7 @@
 
 use api::definition::{AppDefinition, Container, Definition, JobDefinition, JobSecret, Parameter};
 use compose::stack::Object;
+use model::docker::HookKind;
 use model::named_volumes::NamedVolume;
 use model::project_files::{COPIED_LABEL, OWNERS_LABEL};
 use model::replicas::is_of_app;
@@ -125,6 +126,8 @@ pub(super) fn task(job: &JobDefinition, definition: &Definition) -> anyhow::Resu
         .iter()
         .map(|parameter| (parameter.key.as_str(), parameter.value.as_str()));
     // Network aliases are dropped: the service's names must resolve to the service, not to this container.
+    // Docker Compose runs no hooks in it.
+    let pairs = pairs.filter(|(key, _)| HookKind::of_parameter(key).is_none());
     let (options, parameters) =
         model::docker::split(pairs.filter(|(key, _)| !["network-alias", "tty"].contains(key)));
 
@@ -152,7 +155,9 @@ pub(super) fn task(job: &JobDefinition, definition: &Definition) -> anyhow::Resu
 fn task_environment(job: &JobDefinition) -> Vec<(String, String)> {
     let mut environment = Vec::new();
     for variable in job.env.items() {
-        if let (Some(name), Some(value)) = (variable.name.get(), variable.value.get()) {
+        if let (Some(name), Some(value)) = (variable.name.get(), variable.value.get())
+            && !HookKind::owns_variable(name)
+        {
             environment.push((name.clone(), text_of(value)));
         }
     }

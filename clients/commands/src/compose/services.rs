@@ -175,6 +175,7 @@ pub(super) async fn change(
 ) -> anyhow::Result<ExitCode> {
     scope.check_origin(&clients.master).await?;
     let lease = Lease::new(&clients.master, &scope.stack)?;
+    let mut hooked = crate::stack::hooked_tasks::HookedTasks::default();
     let work = async {
         lease.acquire(force_unlock).await?;
         // The command that held the lease may have created the stack.
@@ -197,6 +198,12 @@ pub(super) async fn change(
             scope.refuse_stand_in(&services.names(scope))?;
         }
 
+        hooked = crate::stack::hooked_tasks::HookedTasks::read(
+            &clients.master,
+            &scope.stack,
+            &Vec::from_iter(services.definitions()),
+        )
+        .await?;
         match kind {
             Change::Stop | Change::End => stop(clients, scope, &services).await?,
             Change::Kill(signal) => super::kill::stop(clients, scope, &services, signal).await?,
@@ -213,7 +220,9 @@ pub(super) async fn change(
             None => Ok(StackChange::Release),
         }
     };
-    interaction::guard(&lease, Box::pin(work)).await
+    let code = interaction::guard(&lease, Box::pin(work)).await?;
+    hooked.check_stops(&clients.master).await?;
+    Ok(code)
 }
 
 /// Takes the definitions with edited files, and updates jobs and apps without instances at once.

@@ -11,12 +11,14 @@ pub mod delete;
 pub mod diff;
 pub(crate) mod edited_files;
 pub(crate) mod files;
+pub(crate) mod hooked_tasks;
 pub(crate) mod interaction;
 pub(crate) mod one_off;
 pub(crate) mod origin;
 pub(crate) mod outdated_files;
 mod planning;
 pub mod rollback;
+pub(crate) mod stop_timeout;
 
 use std::time::Duration;
 
@@ -91,8 +93,9 @@ model::flags! {
 
 pub(crate) async fn connect(flags: &Flags) -> Result<Clients, CommandError> {
     let connection = Connection::new(flags);
-    let marathon = connection.marathon()?;
-    let chronos = connection.chronos()?;
+    let mut marathon = connection.marathon()?;
+    let mut chronos = connection.chronos()?;
+    stop_timeout::apply(flags, &mut marathon, &mut chronos).await.map_err(failed)?;
     let master = marathon.registration(connection.optional_masters()?).await.map_err(failed)?.master;
     let is_joined = flags.context.is_some() || flags.local_server.is_some();
     let is_chronos_optional = !is_joined && !flags.typed::<ChronosFlag>().chronos.is_given();

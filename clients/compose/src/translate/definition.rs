@@ -239,6 +239,7 @@ impl<'a> Workload<'a> {
         variables
             .filter(|(name, _)| !self.mounts.variables.contains_key(*name))
             .map(|(name, value)| (name.to_owned(), json!(scalar(value))))
+            .chain(super::hooks::variables(self.service.node))
     }
 
     /// The service's labels, followed by tepui's own, which win for the same key.
@@ -292,7 +293,9 @@ impl<'a> Workload<'a> {
     /// `stop_grace_period` in whole seconds.
     fn grace_period(&self) -> u64 {
         let configured = self.service.node.get("stop_grace_period").and_then(Node::duration);
-        configured.map_or(DEFAULT_GRACE_PERIOD, health::seconds)
+        // A kill without a grace period skips the hooks.
+        let minimum = u64::from(!self.service.node.list("pre_stop").is_empty());
+        configured.map_or(DEFAULT_GRACE_PERIOD, health::seconds).max(minimum)
     }
 }
 

@@ -12,6 +12,7 @@ mod files;
 #[cfg(test)]
 mod hazard_tests;
 mod health;
+mod hooks;
 mod ignored_values;
 mod in_place;
 mod keys;

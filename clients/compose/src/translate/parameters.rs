@@ -80,6 +80,7 @@ pub(super) fn read(service: &Service<'_>) -> Parameters {
         parameters.add("init", &init.to_string());
     }
 
+    super::hooks::add_parameters(service, &mut parameters);
     add_devices(node, &mut parameters);
     add_isolation(service, &mut parameters);
     parameters

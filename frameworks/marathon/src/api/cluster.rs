@@ -75,6 +75,9 @@ impl Api {
         {
             info["problem"] = problem.into();
         }
+        if request.parameters.all("embed").any(|embed| embed == model::overview::STOP_TIMEOUT_PARAMETER) {
+            info[model::overview::STOP_TIMEOUT_PARAMETER] = true.into();
+        }
         if let Some(id) = request.parameters.get("policyOf").map(PathId::new)
             && request.require(Action::ViewApp, &id).is_ok()
             && let Some(restrictions) = request.grants.restrictions_at(&Path::of(id.as_str()))

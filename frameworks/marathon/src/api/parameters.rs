@@ -1,8 +1,10 @@
 //! Query parameters of a URL.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use api::PathId;
+use model::overview::{STOP_TIMEOUT_PARAMETER, parse_stop_timeout};
 use wire::query::decode;
 
 use super::Refusal;
@@ -46,6 +48,11 @@ impl Parameters {
             Some((PathId::new(app), seconds.parse().ok()?))
         });
         periods.collect()
+    }
+
+    /// The grace period of the instances that a change stops.
+    pub(super) fn stop_timeout(&self) -> Option<Duration> {
+        parse_stop_timeout(self.get(STOP_TIMEOUT_PARAMETER)?)
     }
 
     /// The label selector in the `label` parameter.

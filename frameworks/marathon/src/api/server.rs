@@ -276,7 +276,9 @@ impl ApiRequest {
         let group = group_of(&change);
         let awaits_ports = self.parameters.is_set("awaitPorts", false);
         let start_periods = self.parameters.start_periods();
-        let change = Change { force, awaits_ports, start_periods, author: self.author(), ..change };
+        let stop_timeout = self.parameters.stop_timeout();
+        let change =
+            Change { force, awaits_ports, start_periods, stop_timeout, author: self.author(), ..change };
         match self.leader.event_loop.request(logic::Request::Change(change)).await? {
             Ok(accepted) => Ok(Some(accepted)),
             Err(RequestError::Changed(_)) if tries < MAX_TRIES => Ok(None),

@@ -8,6 +8,7 @@ mod client_addresses;
 pub mod downloads;
 mod firewalls;
 mod history;
+mod hooks;
 mod host;
 mod joins;
 mod logins;
