@@ -35,9 +35,9 @@ impl Simulation {
         let number = 1 + self.world.pick(JOB_COUNT);
         let job = name(number);
         let request = match (self.below(12), self.shown(&job)) {
-            (0, Some(_)) => Request::Delete(job),
+            (0, Some(_)) => Request::Delete(job, None),
             (1..4, Some(_)) => Request::Run(job, None),
-            (4, Some(_)) => Request::KillTasks(job),
+            (4, Some(_)) => Request::KillTasks(job, None),
             (5, Some(mut shown)) => {
                 shown["disabled"] = json!(shown["disabled"] != true);
                 self.put(&shown)

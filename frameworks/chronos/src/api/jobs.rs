@@ -8,7 +8,7 @@ use api::secret_users::{Definition, Definitions, Workload, WorkloadKind};
 use axum::response::{IntoResponse as _, Response};
 use http::StatusCode;
 use model::masking::MASK_REFUSAL;
-use model::overview::{Jobs, ListQuery};
+use model::overview::{Jobs, ListQuery, STOP_TIMEOUT_PARAMETER, parse_stop_timeout};
 use model::text::shell_word;
 use scheduling::{ChangedItem, DryRunResponse, stack_volumes, with_warnings};
 use security::access::Path;
@@ -57,13 +57,16 @@ impl Api {
             return Err(Refusal::bad("dryRun must be true or false; nothing was changed"));
         }
 
+        let stop_timeout = request.parameters.get(STOP_TIMEOUT_PARAMETER).and_then(parse_stop_timeout);
         match (request.method.as_str(), &route) {
             ("POST" | "PUT", Route::Create) => {
                 let response = self.put_job(request, is_dry_run).await;
                 return if is_dry_run { response.map_err(Refusal::with_details) } else { response };
             }
             _ if is_dry_run => return Err(Refusal::bad("this request has no dry run; nothing was changed")),
-            ("DELETE", Route::Job(name)) => request.submit(Request::Delete(request.job_name(name)?)).await?,
+            ("DELETE", Route::Job(name)) => {
+                request.submit(Request::Delete(request.job_name(name)?, stop_timeout)).await?;
+            }
             ("PUT" | "POST", Route::Job(name)) => {
                 let name = request.job_name(name)?;
                 let has_shell_command = request.view().jobs.get(&name).is_some_and(|job| job.spec.task.shell);
@@ -78,7 +81,7 @@ impl Api {
             }
             ("PUT" | "POST", Route::Success(name)) => return request.mark_success(name).await,
             ("DELETE", Route::KillTasks(name)) => {
-                request.submit(Request::KillTasks(request.job_name(name)?)).await?;
+                request.submit(Request::KillTasks(request.job_name(name)?, stop_timeout)).await?;
             }
             // Only job types that this scheduler refuses report progress.
             (_, Route::Progress) => return Err(Refusal::bad("task progress is not supported")),

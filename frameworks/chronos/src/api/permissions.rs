@@ -78,10 +78,10 @@ impl ApiRequest {
         let stored_path = unfiltered.jobs.get(name).map(|job| job.spec.path(name));
         let (verb, path) = match request {
             Request::Put(_, definition) => ("define the job", Some(definition.spec.path(name))),
-            Request::Delete(_) => ("delete the job", stored_path.clone()),
+            Request::Delete(..) => ("delete the job", stored_path.clone()),
             Request::Run(..) => ("run the job", stored_path.clone()),
             Request::MarkSuccess(_) => ("record a success of the job", stored_path.clone()),
-            Request::KillTasks(_) => ("kill the tasks of the job", stored_path.clone()),
+            Request::KillTasks(..) => ("kill the tasks of the job", stored_path.clone()),
         };
         let Some(path) = path else { return };
         serving::audit::add_paths(stored_path.iter().chain([&path]).map(|path| Path::of(path)));
@@ -94,10 +94,10 @@ impl ApiRequest {
     /// Checks the permission for each job that a request changes. Jobs that the client may not see don't exist for it.
     pub(super) fn check_request(&self, request: &Request) -> Result<(), Refusal> {
         let (Request::Put(name, _)
-        | Request::Delete(name)
+        | Request::Delete(name, _)
         | Request::Run(name, _)
         | Request::MarkSuccess(name)
-        | Request::KillTasks(name)) = request;
+        | Request::KillTasks(name, _)) = request;
         serving::audit::set_target([name]);
         self.summarize(name, request);
         if self.rights.may_all(&[EditApp]) {
@@ -125,10 +125,10 @@ impl ApiRequest {
                     |parent: &&JobName| stored.is_none_or(|job| job.spec.parents().all(|old| old != *parent));
                 Ok(definition.spec.parents().filter(is_new).try_for_each(|parent| find(parent).map(drop))?)
             }
-            Request::Delete(name)
+            Request::Delete(name, _)
             | Request::Run(name, _)
             | Request::MarkSuccess(name)
-            | Request::KillTasks(name) => self.require_edit(name, &find(name)?.spec),
+            | Request::KillTasks(name, _) => self.require_edit(name, &find(name)?.spec),
         }
     }
 }

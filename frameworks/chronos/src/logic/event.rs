@@ -1,5 +1,7 @@
 //! Events: all inputs of the scheduler logic.
 
+use std::time::Duration;
+
 use api::JobName;
 
 use super::records::StoredState;
@@ -9,17 +11,20 @@ use super::time::Time;
 /// An event of this scheduler, which runs no checks.
 pub type Event = scheduling::Event<StoredState, Request, ()>;
 
+/// The grace period of the tasks that a request kills, in place of their own.
+pub type StopTimeout = Option<Duration>;
+
 #[derive(Clone, Debug)]
 pub enum Request {
     Put(JobName, Box<Definition>),
     /// Delete a job and kill its tasks. The jobs that depend on it take over its parents or schedule.
-    Delete(JobName),
+    Delete(JobName, StopTimeout),
     /// Run a job now, with other arguments if given.
     Run(JobName, Option<Vec<String>>),
     /// Count a success of a job without a run.
     MarkSuccess(JobName),
     /// Kill the tasks of a job. They don't count as errors, and aren't retried.
-    KillTasks(JobName),
+    KillTasks(JobName, StopTimeout),
 }
 
 #[derive(Clone, PartialEq, Debug)]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use api::JobName;
 
 use super::effect::{Effect, RequestError};
-use super::event::{Definition, GivenCounters, Request};
+use super::event::{Definition, GivenCounters, Request, StopTimeout};
 use super::notice::{Notice, NoticeKind};
 use super::records::RecordChange;
 use super::run_set::RunSet;
@@ -31,7 +31,7 @@ impl State {
                 self.check_parents(&name, &definition.spec)?;
                 self.put_job(now, &name, *definition, out);
             }
-            Request::Delete(name) => self.delete_job(now, &name, out)?,
+            Request::Delete(name, grace) => self.delete_job(now, &name, grace, out)?,
             Request::Run(name, arguments) => {
                 let mut job = self.job(&name)?;
                 if job.record.disabled {
@@ -48,7 +48,7 @@ impl State {
                 job.record.count_success(now);
                 self.change(now, &name, job, out);
             }
-            Request::KillTasks(name) => self.kill_tasks(now, &name, out)?,
+            Request::KillTasks(name, grace) => self.kill_tasks(now, &name, grace, out)?,
         }
         Ok(())
     }
@@ -175,7 +175,13 @@ impl State {
     }
 
     /// Children take over the deleted job's parents or schedule. Their records are written first.
-    fn delete_job(&mut self, now: Time, name: &JobName, out: &mut Vec<Effect>) -> Result<(), RequestError> {
+    fn delete_job(
+        &mut self,
+        now: Time,
+        name: &JobName,
+        grace: StopTimeout,
+        out: &mut Vec<Effect>,
+    ) -> Result<(), RequestError> {
         let deleted = self.job(name)?;
         for child in self.children.get(name).cloned().unwrap_or_default() {
             let Ok(job) = self.job(&child) else { continue };
@@ -210,7 +216,7 @@ impl State {
 
         for task in deleted.record.runs.iter().filter_map(|run| run.task.as_ref()) {
             self.forget_task(&task.id());
-            out.push(Effect::kill(task.id(), Some(task.agent.clone())));
+            out.push(Effect::Kill { task: task.id(), agent: Some(task.agent.clone()), grace });
         }
 
         let notice = Notice { job: name.clone(), at: now, state: deleted, kind: NoticeKind::Deleted };
@@ -219,7 +225,13 @@ impl State {
     }
 
     /// Kills the tasks of a job, and ends runs that wait for a retry. The request is stored, since a KILL may be lost.
-    fn kill_tasks(&mut self, now: Time, name: &JobName, out: &mut Vec<Effect>) -> Result<(), RequestError> {
+    fn kill_tasks(
+        &mut self,
+        now: Time,
+        name: &JobName,
+        grace: StopTimeout,
+        out: &mut Vec<Effect>,
+    ) -> Result<(), RequestError> {
         let mut job = self.job(name)?;
         // A migration that was stopped must not start later, beside any version of its services.
         let queued =
@@ -245,7 +257,7 @@ impl State {
         self.change(now, name, job, out);
         for (task, agent) in tasks {
             self.confirmed.remove(&task);
-            out.push(Effect::kill(task, Some(agent)));
+            out.push(Effect::Kill { task, agent: Some(agent), grace });
         }
         Ok(())
     }

@@ -66,10 +66,10 @@ fn children_inherit_the_trigger_of_a_deleted_job() {
     chronos.put("c", json!({"parents": ["b"]}));
     chronos.request(Request::Run(job("b"), None)).0.unwrap();
     let launch = chronos.launch();
-    let (answer, effects) = chronos.request(Request::Delete(job("b")));
+    let (answer, effects) = chronos.request(Request::Delete(job("b"), None));
     assert_eq!((answer, kills(&effects)), (Ok(()), vec![launch.task]));
     assert_eq!(chronos.show("c")["parents"], json!(["a"]));
-    chronos.request(Request::Delete(job("a"))).0.unwrap();
+    chronos.request(Request::Delete(job("a"), None)).0.unwrap();
     let shown = chronos.show("c");
     assert_eq!(shown["schedule"], "R/2030-01-01T00:00:00.000Z/P1D");
     assert_eq!(shown["parents"], json!(null));
@@ -91,7 +91,7 @@ fn inherited_schedule_keeps_its_remaining_runs() {
         }
     }
     for parent in ["three", "one"] {
-        chronos.request(Request::Delete(job(parent))).0.unwrap();
+        chronos.request(Request::Delete(job(parent), None)).0.unwrap();
     }
     assert_eq!(chronos.show("a")["schedule"], "R2/2026-07-01T10:02:00.000Z/PT1M");
     assert_eq!(chronos.show("b")["disabled"], true);

@@ -171,7 +171,7 @@ fn only_a_user_gives_up_the_migration_on_a_lost_agent_early() {
     chronos.wait(500);
     assert!(chronos.offer().is_empty() && chronos.outcomes("a").is_empty(), "the host may only be cut off");
 
-    chronos.request(Request::KillTasks(job("a"))).0.unwrap();
+    chronos.request(Request::KillTasks(job("a"), None)).0.unwrap();
     assert_eq!(chronos.outcomes("a"), ["killed", "lost"]);
     assert!(chronos.offer().is_empty(), "the queued run was stopped too");
 
@@ -181,12 +181,27 @@ fn only_a_user_gives_up_the_migration_on_a_lost_agent_early() {
 }
 
 #[test]
+fn a_request_may_set_the_grace_period_of_its_kills() {
+    let timeout = Some(std::time::Duration::from_secs(60));
+    for request in [Request::KillTasks(job("a"), timeout), Request::Delete(job("a"), timeout)] {
+        let mut chronos = with_requested_run(NEVER);
+        let launch = chronos.launch();
+        chronos.report(&launch.task, TaskState::Running);
+
+        let (_, effects) = chronos.request(request);
+        assert!(
+            effects.iter().any(|effect| matches!(effect, Effect::Kill { grace, .. } if *grace == timeout))
+        );
+    }
+}
+
+#[test]
 fn a_killed_run_holds_its_job_while_its_agent_may_answer_or_it_has_a_schedule() {
     for (schedule, state) in [(NEVER, TaskState::Running), (LATER, TaskState::Unreachable)] {
         let mut chronos = with_requested_run(schedule);
         let launch = chronos.launch();
         chronos.report(&launch.task, state);
-        chronos.request(Request::KillTasks(job("a"))).0.unwrap();
+        chronos.request(Request::KillTasks(job("a"), None)).0.unwrap();
         chronos.request(Request::Run(job("a"), None)).0.unwrap();
         assert!(chronos.offer().is_empty() && chronos.outcomes("a").is_empty(), "{schedule}");
     }
@@ -213,7 +228,7 @@ fn killed_runs_are_not_counted_as_errors_or_retried() {
     chronos.request(Request::Run(job("a"), None)).0.unwrap();
     let launch = chronos.launch();
     chronos.report(&launch.task, TaskState::Running);
-    let (answer, effects) = chronos.request(Request::KillTasks(job("a")));
+    let (answer, effects) = chronos.request(Request::KillTasks(job("a"), None));
     assert_eq!((answer, kills(&effects)), (Ok(()), vec![launch.task.clone()]));
     // The KILL was lost, and its sender failed.
     chronos.fail_over();
@@ -221,7 +236,7 @@ fn killed_runs_are_not_counted_as_errors_or_retried() {
     assert_eq!(kills(&effects), std::slice::from_ref(&launch.task));
     chronos.report(&launch.task, TaskState::Killed);
     assert_eq!((chronos.outcomes("a"), chronos.told.len()), (vec!["killed".to_owned()], 0));
-    assert_eq!(chronos.request(Request::KillTasks(job("a"))).0, Ok(()));
+    assert_eq!(chronos.request(Request::KillTasks(job("a"), None)).0, Ok(()));
 }
 
 #[test]
