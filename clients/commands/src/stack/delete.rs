@@ -14,6 +14,7 @@ use super::arguments::{self, args};
 use super::{connect, interaction};
 
 use super::files;
+use super::hooked_tasks::HookedTasks;
 use super::{RunFlags, ServerFlags};
 use stack::logic::files::in_place;
 pub use stack::logic::planner::deletion::Request;
@@ -72,6 +73,7 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
     block_on(async {
         let clients = connect(flags).await?;
         let lease = Lease::new(&clients.master, name).map_err(failed)?;
+        let mut hooked = HookedTasks::default();
         let work = async {
             with_timeout(timeout, lease.acquire(force_unlock)).await?;
             let mut facts = Box::pin(read_facts(&clients, &source, request.volumes)).await?;
@@ -80,6 +82,10 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
             let Deletion { removal, last_change, hosts, warnings } = Box::pin(decision).await?;
             warnings.into_iter().for_each(warn);
             let images = deletion::plan_images(&facts, &source, request, &removal);
+
+            let services: Vec<_> =
+                facts.snapshot.objects.values().map(|object| object.definition.clone()).collect();
+            hooked = HookedTasks::read(&clients.master, name, &services).await?;
 
             let mut current = Current::new(facts.record, facts.snapshot, &facts.records);
             if removal.is_empty() {
@@ -144,7 +150,9 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
             let _ = print::line(&format!("{subject}: {outcome}"));
             Ok(last_change)
         };
-        interaction::guard(&lease, Box::pin(work)).await.map_err(failed)
+        let code = interaction::guard(&lease, Box::pin(work)).await.map_err(failed)?;
+        hooked.check_stops(&clients.master).await.map_err(failed)?;
+        Ok(code)
     })
 }
 
