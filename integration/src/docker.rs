@@ -153,7 +153,13 @@ impl Drop for Docker {
     }
 }
 
-/// Compares the output of a scenario's steps on Docker and on tepui. Only the lines of `differences.txt` may differ.
+/// The text of `differences.txt`.
+#[track_caller]
+pub fn deliberate_differences() -> String {
+    fs::read_to_string(scripts().join("differences.txt")).or_fail("differences.txt")
+}
+
+/// Compares the output of a scenario's steps on Docker and on tepui. Only what `differences.txt` lists may differ.
 #[track_caller]
 pub fn assert_same_observations(scenario: &str, theirs: CommandOutput, ours: &CommandOutput) {
     println!("--- steps on tepui\n{}--- observed on Docker\n{}", ours.stderr, theirs.stdout);
@@ -161,9 +167,10 @@ pub fn assert_same_observations(scenario: &str, theirs: CommandOutput, ours: &Co
     let timeouts: Vec<&str> = theirs.stdout.lines().filter(|line| line.contains("TIMEOUT")).collect();
     assert!(timeouts.is_empty(), "the scenario is wrong about Docker: {timeouts:?}\n{}", theirs.stderr);
     let found = differences(scenario, &theirs, ours);
-    let listed = fs::read_to_string(scripts().join("differences.txt")).or_fail("differences.txt");
+    let listed = deliberate_differences();
+    let observations = listed.lines().filter_map(|line| line.strip_prefix("    "));
     let deliberate: BTreeSet<String> =
-        listed.lines().filter(|line| line.starts_with(scenario)).map(str::to_owned).collect();
+        observations.filter(|line| line.starts_with(scenario)).map(str::to_owned).collect();
     let unexpected: Vec<_> = found.difference(&deliberate).collect();
     let gone: Vec<_> = deliberate.difference(&found).collect();
     assert!(found == deliberate, "unexpected differences: {unexpected:#?}\nlisted, but not found: {gone:#?}");

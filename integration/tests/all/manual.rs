@@ -149,6 +149,17 @@ fn both_tables_of_contents_list_every_page() {
     fail_if_any("unlisted pages", &missing);
 }
 
+#[test]
+fn the_manual_shows_the_differences_that_the_comparison_with_docker_allows() {
+    let page = fs::read_to_string(repository().join("docs/reference/compose.md")).unwrap();
+    let (_, rest) = page.split_once("| Subject | In tepui | What you gain |\n|---|---|---|\n").unwrap();
+    let shown: Vec<&str> = rest.lines().take_while(|line| !line.is_empty()).collect();
+
+    let list = integration::docker::deliberate_differences();
+    let listed: Vec<&str> = list.lines().filter(|line| line.starts_with('|')).collect();
+    assert_eq!(shown, listed);
+}
+
 /// What some pages consist of.
 #[derive(Debug, PartialEq, Eq)]
 struct Figures {
