@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Lints the shell, Python and JavaScript files that are not in tools/scripts/lint/exempt.txt, and the GitHub workflows.
-# Test files (under integration/ or a tests/ directory) are linted but not type-checked.
+# Test files (under integration/ or a tests/ directory) are linted but not type-checked, but for the generator of
+# Compose projects.
 # A linter is installed when there first is a file for it: system packages with apt, the rest into target/tools/lint.
 # Usage: lint_scripts.sh
 set -euo pipefail
@@ -68,7 +69,7 @@ classify_files() {
 }
 
 is_test() {
-    [[ $1 == integration/* || /$1 == */tests/* ]]
+    [[ $1 != integration/docker/generated/* && ($1 == integration/* || /$1 == */tests/*) ]]
 }
 
 apt_install() {

@@ -1,0 +1,141 @@
+"""How the comparison allows for the deliberate differences. Each function names its row of the list.
+
+Where it can, it asks Docker for what tepui does on purpose, so that everything is still compared.
+"""
+
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from typing import TypeVar
+
+from .case import COMPLETED, SHARED_MOUNTS, Command, Crash, Edit, Project, Step
+from .containers import Container, Entry
+from .situation import Situation
+
+Function = TypeVar("Function")
+
+LIST = Path(__file__).parent.parent / "differences.txt"
+
+
+def listed_as(subject: str) -> Callable[[Function], Function]:
+    assert f"\n| {subject} | " in LIST.read_text(), f"{LIST} has no row for {subject}"
+    return lambda function: function
+
+
+@listed_as("`restart`")
+def project_for_docker(project: Project) -> Project:
+    jobs = project.jobs()
+    needed = {edge.service for s in project.all_services if s.name not in jobs for edge in s.edges}
+    for service in project.all_services:
+        is_server = service.has_port or service.health or service.name in needed
+        if is_server and not service.restart and service.name not in jobs:
+            project = project.edited(Edit(service.name, "restart", "on-failure"))
+    return project
+
+
+@listed_as("hooks")
+def with_skipped_hooks(project: Project, step: Step, journal: list[Entry]) -> list[Entry]:
+    """Docker's journal, with the hooks that Compose doesn't run in this kind of step."""
+    verb = step.verb if isinstance(step, Command) else "crash"
+    skipped = {"up": ["pre_stop"], "restart": ["post_start", "pre_stop"], "crash": ["post_start"]}.get(
+        verb, []
+    )
+    entries = [entry for entry in journal if entry.container.role not in skipped]
+    for entry in journal:
+        hook = {"started": "post_start", "terminated": "pre_stop"}.get(entry.event, "")
+        if (
+            entry.container.role == "service"
+            and hook in skipped
+            and hook in project[entry.container.service].hooks
+        ):
+            entries.append(Entry("started", replace(entry.container, role=hook)))
+    return entries
+
+
+@listed_as("one-shot services")
+def skipped_on_docker(project: Project, step: Step) -> set[str]:
+    """The one-shot services that Docker runs again, and that must leave no trace there."""
+    if isinstance(step, Command) and step.verb in ("start", "restart"):
+        return project.jobs() - set(step.services)
+    return set()
+
+
+@listed_as("one-shot services")
+def lasting_files(project: Project, container: Container, lines: list[str]) -> list[str]:
+    is_job = container.role == "service" and container.service in project.jobs()
+    return [line for line in lines if not (is_job and line.startswith("/tmp/"))]
+
+
+@listed_as("updates")
+def serves_during(project: Project, service: str, one_shot: str) -> bool:
+    """Whether the old version of a service may run beside a one-shot service."""
+    written = [
+        {mount.kind for mount in project.mounts(name) if mount.kind in SHARED_MOUNTS and mount.option != "ro"}
+        for name in (service, one_shot)
+    ]
+    waits = one_shot in project.awaited(project.with_dependencies([service]), [COMPLETED])
+    return not (waits and written[0] & written[1])
+
+
+@listed_as("`up`")
+def failing_later(project: Project) -> set[str]:
+    """The services that fail only after the command has ended, which would otherwise report that."""
+    return {name for name, service in project.services.items() if service.failures} - project.jobs()
+
+
+@listed_as("`up`")
+def reports_failed_job(project: Project, command: Command) -> bool:
+    """Whether the command runs a failing migration, but no service that waits for it."""
+    selection = project.selection(command)
+    named = set(command.services)
+    touched = {"up": selection, "run": selection - named, "start": named, "restart": named}.get(
+        command.verb, set()
+    )
+    awaited = project.awaited(selection, [COMPLETED]) if command.verb in ("up", "run") else set()
+    return any(project[name].failures for name in (touched & project.jobs()) - awaited)
+
+
+@listed_as("`run`")
+def updates_dependencies(situation: Situation, command: Command) -> bool:
+    dependencies = situation.project.selection(command) - set(command.services)
+    return command.verb == "run" and bool(dependencies & situation.edited & situation.created)
+
+
+@listed_as("`start`, `restart`")
+def names_missing_service(situation: Situation, command: Command) -> bool:
+    project = situation.project
+    # Docker also checks the conditions of a service that has no container.
+    needed = set(command.services) | project.awaited(project.selection(command))
+    return command.verb in ("start", "restart") and not needed <= situation.created
+
+
+@listed_as("`network_mode: service:NAME`")
+def parts_shared_network(situation: Situation, step: Step) -> bool:
+    """Whether a step may end a service, but not those that share its network."""
+    for service in situation.project.all_services:
+        owner = service.network_from
+        if not owner:
+            continue
+        if isinstance(step, Command):
+            selection = situation.project.selection(step)
+            named = set(step.services) or selection
+            touched = selection if step.verb == "up" else named
+            if step.verb not in ("run", "start") and owner in touched and service.name not in touched:
+                return True
+            # The owner restarts when the first container asks for its network.
+            if step.verb == "run" and service.name in named - situation.created:
+                return True
+        elif isinstance(step, Crash) and step.service == owner:
+            return True
+    return False
+
+
+def is_comparable(situation: Situation, step: Step) -> bool:
+    """False if a deliberate difference would decide how the case goes on after this step."""
+    if parts_shared_network(situation, step):
+        return False
+    return not isinstance(step, Command) or not (
+        reports_failed_job(situation.project, step)
+        or updates_dependencies(situation, step)
+        or names_missing_service(situation, step)
+    )

@@ -1,0 +1,37 @@
+"""What the steps so far have done to a project, if all succeeded. It guides the choice of the next."""
+
+from dataclasses import dataclass, replace
+
+from .case import Command, Edit, Project, Step
+
+
+@dataclass(frozen=True)
+class Situation:
+    project: Project
+    # The services that have containers.
+    created: frozenset[str] = frozenset()
+    # Those of them that no command has stopped.
+    started: frozenset[str] = frozenset()
+    # The services whose containers may be older than the files.
+    edited: frozenset[str] = frozenset()
+
+    def after(self, step: Step) -> "Situation":
+        if isinstance(step, Edit):
+            return replace(self, project=self.project.edited(step), edited=self.edited | {step.service})
+        if not isinstance(step, Command):
+            return self
+
+        selection = self.project.selection(step)
+        named = set(step.services) or selection
+        if step.verb in ("up", "run"):
+            added = selection - named if step.verb == "run" else selection
+            updated = set() if "--no-recreate" in step.flags else added
+            return Situation(self.project, self.created | added, self.started | added, self.edited - updated)
+        if step.verb in ("start", "restart"):
+            return replace(self, started=self.started | (named & self.created))
+        if step.verb == "down":
+            removed = {
+                name for name in self.project.services if self.project.with_dependencies([name]) & named
+            }
+            return replace(self, created=self.created - removed, started=self.started - removed)
+        return replace(self, started=self.started - named)
