@@ -175,7 +175,7 @@ const BUILD_SECRET: Shape =
 const DEPENDENCY: Shape = Record(&[
     works("condition", Choice("service_started service_healthy service_completed_successfully")),
     works("restart", Flag),
-    works("required", Flag).remark("a note if `false` is meant to tolerate a failed condition"),
+    works("required", Flag),
 ]);
 
 const HEALTHCHECK: Shape = Record(&[

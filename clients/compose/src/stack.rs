@@ -1,6 +1,6 @@
 //! The desired state of a stack, which `tepui apply` gets from native definitions or from a Compose project.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use api::definition::Definition;
 use model::stack_networks::StackNetworks;
 
 use crate::build::{Build, LargeDirectory};
-use crate::{Location, Problem};
+use crate::{Location, Node, Problem};
 
 /// The label whose value names the stack that owns an object.
 pub use model::services::STACK_LABEL as LABEL;
@@ -24,8 +24,8 @@ pub struct Stack {
     pub name: String,
     /// The definitions.
     pub objects: Vec<Object>,
-    /// By the index of a service, the ids of the apps that must be healthy before it starts.
-    pub awaited_health: BTreeMap<usize, Vec<String>>,
+    /// By the id of a Compose service, what it waits for.
+    pub needs: BTreeMap<String, Vec<Need>>,
     /// By the id of an app, its health check's `start_period` in seconds. The definition has only a grace period, which
     /// also covers the first interval.
     pub start_periods: BTreeMap<String, u64>,
@@ -61,6 +61,38 @@ pub struct Stack {
     pub notes: Vec<Problem>,
     /// The warnings and notes that harm a user who doesn't read them. The planner refuses the new ones.
     pub hazards: BTreeMap<Problem, Hazard>,
+}
+
+/// An entry of `depends_on`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Need {
+    /// The id of the app or job that is needed.
+    pub id: String,
+    /// What that must reach.
+    pub condition: Condition,
+    /// Without this, the dependent also starts once that has failed.
+    pub is_required: bool,
+}
+
+/// How far a service has come. The second includes the first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Condition {
+    /// It runs, or has run.
+    Started,
+    /// An app is healthy, and a job has succeeded.
+    Ready,
+}
+
+impl Need {
+    /// Reads the `entry` about the service with this id.
+    pub fn read(id: String, entry: &Node) -> Need {
+        let is_started = matches!(entry.text("condition"), None | Some("service_started"));
+        Need {
+            id,
+            condition: if is_started { Condition::Started } else { Condition::Ready },
+            is_required: entry.get("required").is_none() || entry.flag("required"),
+        }
+    }
 }
 
 /// How a one-shot job is repeated after a failure.
@@ -135,19 +167,10 @@ pub struct Object {
     pub id: String,
     /// The request body for its API. The network of a Compose project has no subnet yet.
     pub definition: Definition,
-    /// Phases are applied in ascending order: first the apps of a phase, then its one-shot jobs.
-    pub phase: usize,
     /// Whether it is a job that runs once, and again only if it has changed or failed.
     pub one_shot: bool,
     /// Where it is defined.
     pub location: Location,
-}
-
-impl Object {
-    /// Whether it is a job that waits for the apps of this phase. Scheduled services are sent outside of the phases.
-    pub fn ends_phase(&self, phase: usize) -> bool {
-        self.kind == Kind::Job && self.phase == phase && !self.definition.is_scheduled_service()
-    }
 }
 
 impl Object {
@@ -252,6 +275,18 @@ pub struct FixedHostPort {
 }
 
 impl Stack {
+    /// The ids of the services that this one waits for, also through others.
+    pub fn prerequisites(&self, id: &str) -> BTreeSet<&str> {
+        let mut found = BTreeSet::new();
+        let mut unvisited = Vec::from_iter(self.needs.get(id).into_iter().flatten());
+        while let Some(need) = unvisited.pop() {
+            if found.insert(need.id.as_str()) {
+                unvisited.extend(self.needs.get(&need.id).into_iter().flatten());
+            }
+        }
+        found
+    }
+
     /// Constrains the members of the placement set with this index to an agent.
     pub fn pin(&mut self, set: usize, hostname: &str) {
         for member in &self.placement_sets[set].members {

@@ -32,9 +32,7 @@ pub(crate) struct Scope {
     /// The names of the known services, by their ids as apps and as jobs.
     names: BTreeMap<String, String>,
     /// The `depends_on` of each service. Apps record only their dependencies on other apps.
-    dependencies: BTreeMap<String, Vec<String>>,
-    /// The dependencies of each service that have the condition `service_healthy`.
-    awaited_health: BTreeMap<String, Vec<String>>,
+    dependencies: BTreeMap<String, BTreeMap<String, Node>>,
     /// The number of instances, or `"all"`, that the files give each service.
     pub counts: BTreeMap<String, Value>,
     /// `None` if the stack was named instead of its files.
@@ -80,13 +78,8 @@ impl Scope {
                 .counts
                 .insert(name.clone(), if is_global { json!("all") } else { json!(count.unwrap_or(1)) });
 
-            scope
-                .dependencies
-                .insert(name.clone(), node.map("depends_on").map(|(name, _)| name.to_owned()).collect());
-            let awaited = node
-                .map("depends_on")
-                .filter(|(_, dependency)| dependency.text("condition") == Some("service_healthy"));
-            scope.awaited_health.insert(name.clone(), awaited.map(|(name, _)| name.to_owned()).collect());
+            let dependencies = node.map("depends_on").map(|(name, node)| (name.to_owned(), node.clone()));
+            scope.dependencies.insert(name.clone(), dependencies.collect());
         }
         Ok(scope)
     }
@@ -269,7 +262,7 @@ impl Scope {
         let mut app_ids = BTreeSet::new();
         let mut unvisited = vec![self.name_of(app)];
         while let Some(service) = unvisited.pop() {
-            for name in self.dependencies.get(&service).into_iter().flatten() {
+            for (name, _) in self.depends_on(&service) {
                 let [id, _] = ids(&self.stack, name);
                 if app_ids.insert(id) {
                     unvisited.push(name.clone());
@@ -279,12 +272,9 @@ impl Scope {
         app_ids
     }
 
-    /// The ids of the apps that must be healthy before a service starts, according to the files.
-    pub(super) fn awaited_health(&self, service: &str) -> impl Iterator<Item = String> {
-        self.awaited_health.get(service).into_iter().flatten().map(|name| {
-            let [app, _] = ids(&self.stack, name);
-            app
-        })
+    /// The entries of a service's `depends_on`; none without the files.
+    pub(super) fn depends_on(&self, service: &str) -> impl Iterator<Item = (&String, &Node)> {
+        self.dependencies.get(service).into_iter().flatten()
     }
 
     /// Whether the command is about this service.

@@ -154,7 +154,7 @@ pub(super) fn app_rows(scope: &Scope, app: &WithJson<App>) -> Vec<Row> {
         });
     } else if progress.finished > 0 {
         rows.push(base.exited(&progress.exit_message, progress.failed > 0));
-    } else if rows.is_empty() && stop_change(app).is_none() {
+    } else if rows.is_empty() && (stopped_count(app).is_some() || stop_change(app).is_none()) {
         let status = if stopped_count(app).is_some() { "Stopped" } else { "Scaled to 0" };
         rows.push(Row { state: "exited", status: status.to_owned(), last_exit: None, ..base });
     }

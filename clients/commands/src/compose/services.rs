@@ -4,34 +4,31 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{anyhow, ensure};
+use anyhow::ensure;
+use api::PathId;
 use api::definition::{AppDefinition, Definition};
-use api::labels::STARTED_LABEL;
-use api::{JobName, PathId};
-use client::stack_apps::{StackApps, change_pod, scale_change, schedule_change, start_change, stop_change};
+use client::stack_apps::{
+    StackApps, change_pod, refuse_start, scale_change, schedule_change, start_change, stop_change,
+};
 use client::{Accepted, App, Marathon, Optional as _, Permissions, WithJson, app_path, escape, pod_path};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::CommandResult;
 use command_line::print::{self, visible};
 use compose::stack::LABEL;
-use compose::translate::ids;
 use http::Method;
 use model::stacks::StackChange;
 use serde_json::{Value, json};
 use stack::Clients;
-use stack::logic::health::broken::WaitLimits;
-use stack::logic::health::outages::{Blocker, Outages};
-use stack::logic::health::target::{Target, Wait};
+use stack::logic::health::outages::Outages;
 use stack::read::feed::Feed;
 use stack::read::outages::{self, Unconfirmed};
-use stack::rollout::jobs::run_once;
 use stack::rollout::record::Lease;
 use stack::rollout::restart::RestartRelease;
 use stack::rollout::watch;
 use tokio::time::{Instant, timeout_at};
 
 use super::project::Scope;
-use super::start_order::{StartOrder, Step};
+use super::start_order::{Launch, Launched, Starts, is_created};
 use crate::stack::{ServerFlags, edited_files, interaction};
 
 model::flags! {
@@ -47,7 +44,7 @@ pub(super) const FLAGS: FlagSet = FlagSet::of::<ChangeFlags>();
 /// How long `start` and `restart` watch the new instances for a crash.
 const CRASH_WATCH: Duration = Duration::from_millis(500);
 /// The parameters of each change.
-const QUERY: &str = "force=true&awaitPorts=true&checkSecrets=true";
+pub(super) const QUERY: &str = "force=true&awaitPorts=true&checkSecrets=true";
 
 #[derive(Clone, Copy)]
 pub(super) enum Change<'a> {
@@ -108,37 +105,14 @@ impl Services {
     }
 
     /// Whether an app depends on another selected one, and so may exit until that accepts connections.
-    fn has_dependencies(&self, id: &str) -> bool {
+    pub fn has_dependencies(&self, id: &str) -> bool {
         let app = self.apps.iter().find(|app| app.id == id);
         app.is_some_and(|app| self.apps.iter().any(|other| app.dependencies.contains(&other.id)))
-    }
-
-    /// The selected apps that must be healthy before this one starts.
-    fn awaited_health(&self, scope: &Scope, app: &WithJson<App>) -> BTreeSet<String> {
-        // Dependencies in this comma-separated label only have to be started, not healthy.
-        let started = app.labels.get(STARTED_LABEL).and_then(Value::as_str).unwrap_or_default();
-        let mut awaited = BTreeSet::new();
-        // Reads the JSON, because the typed app also has the indirect dependencies from the files.
-        for id in app.json["dependencies"].as_array().into_iter().flatten().filter_map(Value::as_str) {
-            if !started.split(',').any(|other| other == id) {
-                awaited.insert(id.to_owned());
-            }
-        }
-        // A job isn't run again, so its dependents take over its conditions.
-        for job in &self.jobs {
-            let service = scope.name_of(job_name(job));
-            let [id, _] = ids(&scope.stack, &service);
-            if app.dependencies.contains(&id) {
-                awaited.extend(scope.awaited_health(&service));
-            }
-        }
-        awaited.retain(|id| self.apps.iter().any(|other| other.id == *id));
-        awaited
     }
 }
 
 /// Groups apps so that each comes after its dependencies.
-fn tiers(apps: &[WithJson<App>]) -> Vec<Vec<&WithJson<App>>> {
+pub(super) fn tiers(apps: &[WithJson<App>]) -> Vec<Vec<&WithJson<App>>> {
     let mut remaining: Vec<&WithJson<App>> = apps.iter().collect();
     let mut tiers = Vec::new();
     while !remaining.is_empty() {
@@ -330,24 +304,6 @@ fn scale_up(scope: &Scope, app: &App) -> Option<Value> {
     Some(scale_change(app, count, None))
 }
 
-/// How an app gets new instances.
-enum Launch {
-    Change(Value),
-    Restart,
-}
-
-impl Launch {
-    async fn send(&self, marathon: &Marathon, app: &App) -> anyhow::Result<Accepted> {
-        match self {
-            Launch::Change(change) => put(marathon, app, change).await,
-            Launch::Restart => {
-                let path = format!("{}/restart?{QUERY}", app_path(&PathId::new(&app.id)));
-                Ok(marathon.send(Method::POST, &path, None).await?)
-            }
-        }
-    }
-}
-
 /// Decides how a start or restart launches an app; `None` if the app stays as it is. See [`start`] for `edited`.
 fn launch_of(scope: &Scope, app: &App, edited: Option<&BTreeMap<String, Value>>) -> Option<Launch> {
     let restarts = edited.is_some();
@@ -372,96 +328,6 @@ fn launch_of(scope: &Scope, app: &App, edited: Option<&BTreeMap<String, Value>>)
         app.id, scope.stack
     )));
     None
-}
-
-/// The result of [`launch_in_order`].
-#[derive(Default)]
-struct Launched {
-    /// The versions of the changes, by app id.
-    versions: BTreeMap<String, String>,
-    /// The apps that haven't started, and those that were held back.
-    failed: BTreeSet<String>,
-    errors: Vec<anyhow::Error>,
-}
-
-impl Launched {
-    /// Records the `error` of the app `id`, and which of its `dependents` would have been launched.
-    fn hold_back(
-        &mut self,
-        id: &str,
-        error: anyhow::Error,
-        dependents: &[&App],
-        launches: &BTreeMap<&str, Launch>,
-    ) {
-        self.failed.insert(id.to_owned());
-        self.errors.push(error);
-
-        for dependent in dependents.iter().filter(|app| launches.contains_key(app.id.as_str())) {
-            let text = visible(&format!("{}: left as it was, since it waits for {id}", dependent.id));
-            self.errors.push(anyhow!(text));
-            self.failed.insert(dependent.id.clone());
-        }
-    }
-}
-
-/// Launches apps in dependency order. An app that is `blocked`, doesn't start or is unhealthy holds back only the apps
-/// that depend on it.
-async fn launch_in_order(
-    marathon: &Marathon,
-    scope: &Scope,
-    services: &Services,
-    mut order: StartOrder<'_>,
-    launches: BTreeMap<&str, Launch>,
-    blocked: BTreeMap<String, Blocker>,
-) -> anyhow::Result<Launched> {
-    let mut launched = Launched::default();
-    let target = |id: &str, version: Option<String>| {
-        (id.to_owned(), Target::new(version, services.has_dependencies(id)))
-    };
-
-    while let Some(step) = order.next_step() {
-        match step {
-            Step::Start(apps) => {
-                let mut targets: BTreeMap<String, Target> = BTreeMap::new();
-                for app in &apps {
-                    let Some(launch) = launches.get(app.id.as_str()) else { continue };
-                    let accepted = launch.send(marathon, app).await.inspect_err(|_| {
-                        for id in targets.keys() {
-                            print::note(visible(&format!("{id}: is being started nevertheless")));
-                        }
-                    })?;
-                    launched.versions.insert(app.id.clone(), accepted.version.clone());
-                    targets.extend([target(&app.id, Some(accepted.version))]);
-                }
-
-                targets.retain(|id, _| !blocked.contains_key(id));
-                let mut feed = Feed::new(marathon, &scope.stack);
-                let mut failures =
-                    Box::pin(watch::follow_each(&mut feed, targets, Wait::Replaced, WaitLimits::default()))
-                        .await?
-                        .failures;
-
-                for App { id, .. } in apps {
-                    let blockage = blocked.get(id).map(|blocker| format!("{}: {blocker}", visible(id)));
-                    if let Some(error) = blockage.or(failures.remove(id)) {
-                        launched.hold_back(id, anyhow!(error), &order.on_failed(id), &launches);
-                    } else if launched.versions.contains_key(id) {
-                        print::note(format_args!("{}: started", visible(id)));
-                    }
-                }
-                // The rest are dependencies that this command hasn't selected.
-                launched.errors.extend(failures.into_values().map(anyhow::Error::msg));
-            }
-            Step::AwaitHealth(id) => {
-                let targets = BTreeMap::from([target(&id, launched.versions.get(&id).cloned())]);
-                match Box::pin(watch::apps(marathon, &scope.stack, targets, Wait::Healthy)).await {
-                    Ok(_) => order.on_healthy(&id),
-                    Err(error) => launched.hold_back(&id, error, &order.on_unhealthy(&id), &launches),
-                }
-            }
-        }
-    }
-    Ok(launched)
 }
 
 /// Whether an app is down or rolled back because it has failed after the change `version`. An `is_early` app may exit
@@ -518,7 +384,7 @@ async fn check_outcome(
 }
 
 /// Starts the services that are stopped or have finished. For a restart, `edited` holds the changes by app id, and
-/// the instances of running services are replaced too. A one-shot job runs again only if it is named.
+/// the instances of running services are replaced too. A one-shot job that has run runs again only if it is named.
 async fn start(
     clients: &Clients,
     scope: &Scope,
@@ -526,7 +392,6 @@ async fn start(
     edited: Option<&BTreeMap<String, Value>>,
 ) -> anyhow::Result<()> {
     let restarts = edited.is_some();
-    let marathon = &clients.marathon;
     let deployed = services.names(scope);
     let missing = scope.selected.iter().find(|name| !deployed.contains(*name));
     ensure!(
@@ -539,15 +404,22 @@ async fn start(
         Box::pin(stack::read::capacity::check_restart(clients, app)).await?;
     }
 
+    if let Some(job) = services.jobs.iter().find(|job| is_created(job)) {
+        ensure!(
+            scope.has_files(),
+            "{} has yet to run, and only the project's files tell when; run this command in their directory, without -p",
+            visible(job_name(job))
+        );
+    }
+
     let mut launches = BTreeMap::new();
-    let mut order = StartOrder::default();
-    for app in tiers(&services.apps).concat() {
-        let mut awaited = BTreeSet::new();
-        if let Some(launch) = launch_of(scope, app, edited) {
+    let mut obstacles = BTreeMap::new();
+    for app in &services.apps {
+        if let Some(refusal) = refuse_start(app) {
+            obstacles.insert(app.id.clone(), visible(&refusal));
+        } else if let Some(launch) = launch_of(scope, app, edited) {
             launches.insert(app.id.as_str(), launch);
-            awaited = services.awaited_health(scope, app);
         }
-        order.add(&app.typed, awaited);
     }
 
     let find = |outages: &Outages| {
@@ -559,11 +431,10 @@ async fn start(
         blockers.collect()
     };
     let blocked = Box::pin(outages::find_blocked(&clients.master, &find)).await?;
-    for (id, Blocker { host, .. }) in &blocked {
-        print::note(format_args!(
-            "{}: its agent {host} is down; going on with the other services",
-            visible(id)
-        ));
+    for (id, blocker) in &blocked {
+        let (name, host) = (visible(id), &blocker.host);
+        print::note(format_args!("{name}: its agent {host} is down; going on with the other services"));
+        obstacles.insert(id.clone(), format!("{name}: {blocker}"));
     }
 
     // After a start, a blocked app runs as soon as its agent is back. A restart at that time would be a surprise.
@@ -571,33 +442,20 @@ async fn start(
         launches.retain(|id, _| !blocked.contains_key(*id));
     }
 
-    let mut launched = Box::pin(launch_in_order(marathon, scope, services, order, launches, blocked)).await?;
-    let mut jobs = Vec::new();
-    for job in &services.jobs {
-        let name = job_name(job);
-        match scope.dependencies_of(name).intersection(&launched.failed).next() {
-            None => jobs.push(job.clone()),
-            Some(id) if schedule_change(job, false).is_some() => {
-                launched
-                    .errors
-                    .push(anyhow!(visible(&format!("{name}: left as it was, since it waits for {id}"))));
-            }
-            Some(_) => {}
-        }
-    }
+    let starts = Starts { scope, services, launches, obstacles };
+    let mut launched = Box::pin(starts.launch(clients)).await?;
+    let mut jobs = services.jobs.clone();
+    jobs.retain(|job| !launched.failed.contains(job_name(job)));
     change_schedules(clients, &jobs, false).await?;
 
     let outcome = Box::pin(check_outcome(clients, scope, services, &launched)).await;
     launched.errors.extend(outcome.err());
     fail_with(launched.errors)?;
     for job in jobs.iter().filter(|job| scope.is_named(job_name(job))) {
-        let name = JobName::new(job_name(job)).map_err(anyhow::Error::msg)?;
-        let service = scope.name_of(name.as_str());
         if Definition::of_job(job).is_scheduled_service() {
-            let typed = if scope.has_files() { &service } else { name.as_str() };
+            let service = scope.name_of(job_name(job));
+            let typed = if scope.has_files() { &service } else { job_name(job) };
             print::note(format_args!("{service}: to run it now, use `tepui job run {typed}`"));
-        } else {
-            run_once(&clients.chronos, &name, &service, true).await?;
         }
     }
     Ok(())

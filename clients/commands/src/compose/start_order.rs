@@ -1,157 +1,313 @@
-//! The order in which `start` and `restart` launch apps. It follows the conditions of `depends_on`, and launches all that
-//! it can before it waits for a health check.
+//! Launches the services of `start` and `restart` in the [order](stack::logic::order) of `up`. A service that fails holds
+//! back only those that depend on it.
 
-use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
-use client::App;
+use anyhow::{Context as _, anyhow};
+use api::PathId;
+use api::definition::{Definition, JOB_STATUS_KEYS};
+use api::labels::STARTED_LABEL;
+use client::{Accepted, App, Marathon, WithJson, app_path};
+use command_line::print::{self, visible};
+use compose::stack::{Condition, Need};
+use compose::translate::ids;
+use http::Method;
+use serde_json::Value;
+use stack::Clients;
+use stack::logic::health::target::{Target, Wait};
+use stack::logic::order::graph::mark_optional;
+use stack::logic::order::{Service, Work};
+use stack::rollout::conductor::{Conductor, Performer, Started, Task, join_errors};
+use stack::rollout::create::CREATED_LABEL;
+use stack::rollout::jobs::OneShot;
+use stack::rollout::watch::Watch;
 
-pub(super) enum Step<'a> {
-    /// Launch these apps, and wait until they run.
-    Start(Vec<&'a App>),
-    /// Wait for the health of the app with this id, and report the result.
-    AwaitHealth(String),
+use super::project::Scope;
+use super::services::{QUERY, Services, job_name, put, tiers};
+
+/// The id of a service that waits for all apps.
+const END: &str = "the end";
+
+/// How an app gets new instances.
+pub(super) enum Launch {
+    Change(Value),
+    Restart,
 }
 
-struct Waiting<'a> {
-    app: &'a App,
-    /// The ids of the apps that must still become healthy.
-    awaited: BTreeSet<String>,
+impl Launch {
+    async fn send(&self, marathon: &Marathon, app: &App) -> anyhow::Result<Accepted> {
+        match self {
+            Launch::Change(change) => put(marathon, app, change).await,
+            Launch::Restart => {
+                let path = format!("{}/restart?{QUERY}", app_path(&PathId::new(&app.id)));
+                Ok(marathon.send(Method::POST, &path, None).await?)
+            }
+        }
+    }
+}
+
+/// What a start does.
+pub(super) struct Starts<'a> {
+    pub scope: &'a Scope,
+    pub services: &'a Services,
+    /// By the id of the app.
+    pub launches: BTreeMap<&'a str, Launch>,
+    /// The error of each app that can't run, by its id.
+    pub obstacles: BTreeMap<String, String>,
 }
 
 #[derive(Default)]
-pub(super) struct StartOrder<'a> {
-    waiting: Vec<Waiting<'a>>,
+pub(super) struct Launched {
+    /// The versions of the changes, by app id.
+    pub versions: BTreeMap<String, String>,
+    /// The services that haven't started, and those that were held back.
+    pub failed: BTreeSet<String>,
+    pub errors: Vec<anyhow::Error>,
 }
 
-impl<'a> StartOrder<'a> {
-    /// Adds an app after its dependencies, with the ids of those whose health it needs.
-    pub fn add(&mut self, app: &'a App, awaited: BTreeSet<String>) {
-        self.waiting.push(Waiting { app, awaited });
+pub(super) fn is_created(job: &Value) -> bool {
+    job["labels"][CREATED_LABEL].is_string()
+}
+
+impl Starts<'_> {
+    fn app(&self, id: &str) -> Option<&WithJson<App>> {
+        self.services.apps.iter().find(|app| app.id == id)
     }
 
-    /// Starts all apps that are ready, or else awaits the health of a started app that the first waiting one needs.
-    /// `None` once no app is waiting.
-    pub fn next_step(&mut self) -> Option<Step<'a>> {
-        let unstarted: BTreeSet<String> = self.waiting.iter().map(|entry| entry.app.id.clone()).collect();
-        let is_ready = |entry: &mut Waiting<'a>| {
-            entry.awaited.is_empty() && !entry.app.dependencies.iter().any(|id| unstarted.contains(id))
-        };
-        let ready: Vec<&App> = self.waiting.extract_if(.., is_ready).map(|entry| entry.app).collect();
-        if !ready.is_empty() {
-            return Some(Step::Start(ready));
+    fn job(&self, name: &str) -> Option<&Value> {
+        self.services.jobs.iter().find(|job| job_name(job) == name)
+    }
+
+    /// The name of a selected job, and else the id as an app.
+    fn id_of(&self, service: &str) -> String {
+        let job = self.services.jobs.iter().map(job_name).find(|name| self.scope.name_of(name) == service);
+        job.map_or_else(|| ids(&self.scope.stack, service)[0].clone(), str::to_owned)
+    }
+
+    /// A one-shot job runs only if it is named, or was only created.
+    fn work(&self, id: &str) -> Work {
+        match self.job(id) {
+            Some(job) if Definition::of_job(job).is_scheduled_service() => Work::Nothing,
+            Some(job) if self.scope.is_named(id) || is_created(job) => Work::Run,
+            None if self.app(id).is_some() => Work::Launch,
+            _ => Work::Nothing,
         }
-        match self.waiting.first()?.awaited.difference(&unstarted).next() {
-            Some(id) => Some(Step::AwaitHealth(id.clone())),
-            // The files and the deployed apps together can form a dependency cycle. Starting the first app breaks it.
-            None => Some(Step::Start(vec![self.waiting.remove(0).app])),
-        }
     }
 
-    pub fn on_healthy(&mut self, id: &str) {
-        for entry in &mut self.waiting {
-            entry.awaited.remove(id);
-        }
-    }
+    /// What the files say, and what the deployed app has besides.
+    fn needs(&self, id: &str) -> Vec<Need> {
+        let service = self.scope.name_of(id);
+        let dependencies = self.scope.depends_on(&service);
+        let mut needs: Vec<Need> =
+            dependencies.map(|(name, node)| Need::read(self.id_of(name), node)).collect();
 
-    /// Gives up the apps that need this one's health, and their dependents. Returns them.
-    pub fn on_unhealthy(&mut self, id: &str) -> Vec<&'a App> {
-        self.give_up(&|entry| entry.awaited.contains(id))
-    }
-
-    /// Gives up all dependents of an app that doesn't start. Returns them.
-    pub fn on_failed(&mut self, id: &str) -> Vec<&'a App> {
-        self.give_up(&|entry| {
-            entry.awaited.contains(id) || entry.app.dependencies.iter().any(|other| other == id)
-        })
-    }
-
-    fn give_up(&mut self, is_affected: &dyn Fn(&Waiting<'a>) -> bool) -> Vec<&'a App> {
-        // One pass also finds indirect dependents, because each app was added after its dependencies.
-        let mut given_up: Vec<&App> = Vec::new();
-        self.waiting.retain(|entry| {
-            let is_blocked =
-                is_affected(entry) || given_up.iter().any(|app| entry.app.dependencies.contains(&app.id));
-            if is_blocked {
-                given_up.push(entry.app);
+        if let Some(app) = self.app(id) {
+            // The dependencies in this label only have to be started.
+            let started = app.labels.get(STARTED_LABEL).and_then(Value::as_str).unwrap_or_default();
+            for other in app.json["dependencies"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+                let is_started = started.split(',').any(|started_id| started_id == other);
+                if needs.iter().all(|need| need.id != other) {
+                    let condition = if is_started { Condition::Started } else { Condition::Ready };
+                    needs.push(Need { id: other.to_owned(), condition, is_required: true });
+                }
             }
-            !is_blocked
-        });
-        given_up
+        }
+
+        // What isn't launched needs nobody's health. But a job that doesn't run leaves its conditions to its dependents.
+        let is_one_shot = self.job(id).is_some_and(|job| !Definition::of_job(job).is_scheduled_service());
+        if !is_one_shot && !self.launches.contains_key(id) {
+            needs.iter_mut().for_each(|need| need.condition = Condition::Started);
+        }
+        needs
+    }
+
+    /// The services that the command starts, with all that they depend on.
+    fn graph(&self) -> BTreeMap<String, Service> {
+        let apps = self.launches.keys().copied().chain(self.obstacles.keys().map(String::as_str));
+        let is_started = |job: &&Value| {
+            self.work(job_name(job)) == Work::Run || Definition::of_job(job).is_scheduled_service()
+        };
+        let jobs = self.services.jobs.iter().filter(is_started).map(job_name);
+        let mut unvisited: Vec<String> = apps.clone().chain(jobs).map(str::to_owned).collect();
+
+        let mut graph = BTreeMap::new();
+        while let Some(id) = unvisited.pop() {
+            if let Entry::Vacant(entry) = graph.entry(id.clone()) {
+                let needs = self.needs(&id);
+                unvisited.extend(needs.iter().map(|need| need.id.clone()));
+                let service = Service { work: self.work(&id), needs, is_excused: true, ..Service::default() };
+                entry.insert(service);
+            }
+        }
+        mark_optional(&mut graph);
+
+        let needs =
+            apps.map(|id| Need { id: id.to_owned(), condition: Condition::Started, is_required: false });
+        graph.insert(END.to_owned(), Service { needs: needs.collect(), ..Service::default() });
+        graph
+    }
+
+    pub async fn launch(&self, clients: &Clients) -> anyhow::Result<Launched> {
+        let launcher = Launcher { clients, starts: self };
+        let mut watch = Watch::new(&clients.marathon, &self.scope.stack);
+        let conductor = Conductor::new(clients, &launcher, &[], Wait::Replaced);
+        let conducted = Box::pin(conductor.run(self.graph(), &mut watch)).await?;
+
+        let mut launched = Launched::default();
+        for (id, version) in conducted.started {
+            launched.versions.extend(version.map(|version| (id, version)));
+        }
+        for app in
+            tiers(&self.services.apps).concat().iter().filter(|app| launched.versions.contains_key(&app.id))
+        {
+            if conducted.running.contains(&app.id) {
+                print::note(format_args!("{}: started", visible(&app.id)));
+            } else if conducted.is_aborted {
+                print::note(format_args!("{}: is being started nevertheless", visible(&app.id)));
+            }
+        }
+
+        for (id, error) in conducted.errors {
+            if !conducted.tolerated.contains(&id) {
+                launched.errors.push(error);
+            }
+            launched.failed.insert(id);
+        }
+        if conducted.is_aborted {
+            return Err(join_errors(launched.errors));
+        }
+
+        for (id, causes) in conducted.withheld {
+            let is_stopped = self.job(&id).is_some_and(|job| Definition::of_job(job).is_stopped());
+            if self.launches.contains_key(id.as_str()) || self.work(&id) == Work::Run || is_stopped {
+                let text = format!("{id}: left as it was, since it waits for {}", causes.join(", "));
+                launched.errors.push(anyhow!(visible(&text)));
+            }
+            launched.failed.insert(id);
+        }
+        Ok(launched)
+    }
+}
+
+struct Launcher<'a> {
+    clients: &'a Clients,
+    starts: &'a Starts<'a>,
+}
+
+impl Launcher<'_> {
+    async fn launch(&self, apps: Vec<String>) -> anyhow::Result<Started> {
+        let mut started = Started::new();
+        for id in apps {
+            let mut version = None;
+            if let Some((launch, app)) = self.starts.launches.get(id.as_str()).zip(self.starts.app(&id)) {
+                let accepted = launch.send(&self.clients.marathon, app).await.inspect_err(|_| {
+                    for (id, _) in started.iter().filter(|(_, version)| version.is_some()) {
+                        print::note(format_args!("{}: is being started nevertheless", visible(id)));
+                    }
+                })?;
+                version = Some(accepted.version);
+            }
+            started.insert(id, version);
+        }
+        Ok(started)
+    }
+
+    async fn run_job(&self, name: String) -> anyhow::Result<()> {
+        let scope = self.starts.scope;
+        let job = self.starts.job(&name).with_context(|| format!("{name} is not deployed"))?;
+        let (definition, service) = (Definition::of_job(job), scope.name_of(&name));
+        let retries = None;
+        Box::pin(OneShot { definition: &definition, name: &service, retries }.run(self.clients, true))
+            .await?;
+
+        if is_created(job) {
+            let mut definition = definition;
+            definition.labels_mut().remove(CREATED_LABEL);
+            // Chronos would take these counters, which are from before the run.
+            let mut body = definition.to_json();
+            if let Some(fields) = body.as_object_mut() {
+                fields.retain(|key, _| !JOB_STATUS_KEYS.contains(&key.as_str()));
+            }
+            self.clients.chronos.send(Method::POST, "/iso8601", Some(&body)).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Performer for Launcher<'_> {
+    fn send(&self, apps: Vec<String>) -> Task<'_, Started> {
+        Box::pin(self.launch(apps))
+    }
+
+    fn run(&self, job: String) -> Task<'_, ()> {
+        Box::pin(self.run_job(job))
+    }
+
+    fn target(&self, app: &str, sent: Option<String>) -> anyhow::Result<Option<Target>> {
+        match self.starts.obstacles.get(app) {
+            Some(obstacle) => Err(anyhow!(obstacle.clone())),
+            None => Ok(Some(Target::new(sent, self.starts.services.has_dependencies(app)))),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use compose::Options;
     use serde_json::json;
 
     use super::*;
 
-    /// The steps for apps in which only `db` is unhealthy. Each has its dependencies, and those whose health it needs.
-    fn steps(services: &[(&str, &str, &str)]) -> Vec<String> {
-        let words = |text: &str| text.split_whitespace().map(str::to_owned).collect::<BTreeSet<_>>();
-        let apps: Vec<App> = services
-            .iter()
-            .map(|(id, dependencies, _)| {
-                client::view(&json!({"id": id, "dependencies": words(dependencies)}))
-            })
-            .collect();
-        let mut order = StartOrder::default();
-        for (app, (_, _, awaited)) in apps.iter().zip(services) {
-            order.add(app, words(awaited));
-        }
-        let names = |apps: Vec<&App>| apps.iter().map(|app| app.id.as_str()).collect::<Vec<_>>().join(" ");
-        let mut steps = Vec::new();
-        while let Some(step) = order.next_step() {
-            steps.push(match step {
-                Step::Start(apps) => format!("start {}", names(apps)),
-                Step::AwaitHealth(id) if id == "db" => format!("give up {}", names(order.on_unhealthy(&id))),
-                Step::AwaitHealth(id) => {
-                    order.on_healthy(&id);
-                    format!("await {id}")
-                }
-            });
-        }
-        steps
+    /// The work and the needs of each service, if `web` is launched and `migrate` has these labels.
+    fn graph(labels: &Value) -> Vec<String> {
+        let file = "services:
+          db: {image: a}
+          search: {image: a}
+          migrate: {image: a, depends_on: {db: {condition: service_healthy}}}
+          web:
+            image: a
+            depends_on:
+              migrate: {condition: service_completed_successfully}
+              search: {condition: service_healthy, required: false}";
+        let options = Options {
+            directory: "/nonexistent/shop".into(),
+            files: vec!["-".into()],
+            stdin: Some(file.into()),
+            ..Options::default()
+        };
+        let services = Services {
+            apps: client::view(&json!([
+                {"id": "/shop/db"}, {"id": "/shop/search"}, {"id": "/shop/web", "dependencies": ["/shop/search"]},
+            ])),
+            jobs: vec![json!({"name": "shop-migrate", "labels": labels})],
+        };
+        let scope = Scope::select(Vec::new(), &options).unwrap();
+        let launches = BTreeMap::from([("/shop/web", Launch::Restart)]);
+        let starts = Starts { scope: &scope, services: &services, launches, obstacles: BTreeMap::new() };
+
+        let describe = |(id, service): (String, Service)| {
+            let needs = service.needs.iter().map(|need| format!(" {}:{:?}", need.id, need.condition));
+            let optional = if service.is_optional { " optional" } else { "" };
+            format!("{id} {:?}{optional}{}", service.work, String::from_iter(needs))
+        };
+        starts.graph().into_iter().map(describe).collect()
     }
 
     #[test]
-    fn unhealthy_app_holds_back_only_those_that_need_its_health() {
-        let services = [
-            ("cache", "", ""),
-            ("db", "", ""),
-            ("api", "db", "db"),
-            ("admin", "db", ""),
-            ("worker", "cache db", "cache"),
-            ("proxy", "api", ""),
+    fn a_job_that_has_run_passes_its_conditions_on() {
+        let expected = [
+            "/shop/db Launch",
+            "/shop/search Launch optional",
+            "/shop/web Launch shop-migrate:Ready /shop/search:Ready",
+            "shop-migrate Nothing /shop/db:Ready",
+            "the end Nothing /shop/web:Started",
         ];
-        let expected = ["start cache db", "start admin", "give up api proxy", "await cache", "start worker"];
-        assert_eq!(steps(&services), expected);
+        assert_eq!(graph(&json!({})), expected);
     }
 
     #[test]
-    fn app_that_does_not_start_holds_back_only_its_dependents() {
-        let apps: Vec<App> = client::view(&json!([
-            {"id": "cache"},
-            {"id": "db"},
-            {"id": "api", "dependencies": ["db"]},
-            {"id": "web", "dependencies": ["cache"]},
-            {"id": "proxy", "dependencies": ["api"]},
-        ]));
-        let mut order = StartOrder::default();
-        for app in &apps {
-            order.add(app, BTreeSet::new());
-        }
-        let names = |apps: Vec<&App>| apps.iter().map(|app| app.id.as_str()).collect::<Vec<_>>().join(" ");
-
-        order.next_step();
-        assert_eq!(names(order.on_failed("db")), "api proxy");
-        let Some(Step::Start(rest)) = order.next_step() else { panic!("nothing else starts") };
-        assert_eq!(names(rest), "web");
-        assert!(order.next_step().is_none());
-    }
-
-    #[test]
-    fn cycle_does_not_block_the_start() {
-        assert_eq!(steps(&[("a", "b", "b"), ("b", "a", "a")]), ["start a", "await a", "start b"]);
+    fn a_job_that_was_only_created_runs() {
+        assert_eq!(graph(&json!({CREATED_LABEL: "true"}))[3], "shop-migrate Run /shop/db:Ready");
     }
 }

@@ -16,8 +16,7 @@
 //!   Begin            records the apply in the stack's history
 //!    ▼
 //!   rollout::run     creates networks, volumes and secrets, and stops what is in the way
-//!    │                ┌▶ sends the apps of a phase
-//!    │                └─ if it has jobs: waits for those apps, then runs its one-shot jobs
+//!    │               sends each app and runs each one-shot job as soon as its dependencies allow it
 //!    ▼               waits until all apps work
 //!   teardown::run    deletes what --prune removes
 //!    ▼

@@ -26,15 +26,6 @@ pub(super) fn check_service(service: &Service<'_>) {
             service.note(item, &format!("security_opt {} has no effect: {reason}", quoted(option)));
         }
     }
-
-    for (name, dependency) in node.map("depends_on") {
-        let can_fail = dependency.text("condition") != Some("service_started");
-        if can_fail && !dependency.flag("required") && service.context.project.services.contains_key(name) {
-            let message =
-                format!("required: false has no effect: {name} is enabled, so it must meet its condition");
-            service.note(dependency, &message);
-        }
-    }
 }
 
 fn check_templates(service: &Service<'_>) {

@@ -176,19 +176,18 @@ fn assemble(context: &Context<'_>, is_literal: bool) -> Stack {
         if let Some(seconds) = health::start_period(service) {
             stack.start_periods.insert(id.clone(), seconds);
         }
+        stack.needs.insert(id.clone(), order::needs(service, &services));
 
         stack.objects.push(Object {
             kind,
             definition: workload.definition(&id),
             id,
-            phase: service.phase,
             one_shot: service.is_job
                 && !schedule::is_scheduled(service.node)
                 && workload.replicas.count() > 0,
             location: service.node.at.clone(),
         });
 
-        stack.awaited_health.insert(index, order::awaited_health(service));
         stack.large_directories.extend_from_slice(&workload.mounts.large);
         let fixed_ports = workload.ports.fixed();
         stack.fixed_host_ports.extend(fixed_ports.map(|(port, at)| FixedHostPort {

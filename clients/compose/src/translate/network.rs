@@ -264,7 +264,6 @@ pub(super) fn objects(context: &Context<'_>, workloads: &[Workload<'_>]) -> Vec<
             kind: Kind::Network,
             id,
             definition,
-            phase: 0,
             one_shot: false,
             location: first_member.service.node.at.clone(),
         })

@@ -1,14 +1,13 @@
-//! Decides which services are jobs, and divides the stack into phases.
-//!
-//! Marathon orders apps by their dependencies, but knows nothing about jobs. So each dependency on a job starts a phase.
+//! Decides which services are jobs, and what each service waits for.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::service::{Context, Service, Services, app_segment, texts};
 use super::{health, ids, schedule};
 use crate::Node;
+use crate::stack::Need;
 
-/// The project's services, each marked as an app or a job, with its phase, depth and aliases from `links`.
+/// The project's services, each marked as an app or a job, with its depth and aliases from `links`.
 pub(super) fn services<'a>(context: &'a Context<'a>) -> Services<'a> {
     let service_nodes = &context.project.services;
     let awaited_with = |condition: &str| -> BTreeSet<&str> {
@@ -23,8 +22,7 @@ pub(super) fn services<'a>(context: &'a Context<'a>) -> Services<'a> {
 
     let mut services = Services::new();
     for (name, node) in service_nodes {
-        let mut service =
-            Service { context, name, node, is_job: false, phase: 0, depth: 0, link_aliases: Vec::new() };
+        let mut service = Service { context, name, node, is_job: false, depth: 0, link_aliases: Vec::new() };
         service.is_job = schedule::is_scheduled(node)
             || must_complete.contains(name.as_str())
             || runs_once(&service, must_be_healthy.contains(name.as_str()));
@@ -39,7 +37,7 @@ pub(super) fn services<'a>(context: &'a Context<'a>) -> Services<'a> {
     }
 
     check_ids(&services);
-    set_phases(&mut services);
+    set_depths(&mut services);
     services
 }
 
@@ -74,8 +72,8 @@ fn check_ids(services: &Services<'_>) {
     }
 }
 
-/// Sets each service's phase and depth, in topological order (Kahn's algorithm). The loader has refused cycles.
-fn set_phases(services: &mut Services<'_>) {
+/// Sets each service's depth, in topological order (Kahn's algorithm). The loader has refused cycles.
+fn set_depths(services: &mut Services<'_>) {
     let mut dependents: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     let mut pending_dependencies = BTreeMap::new();
     for service in services.values() {
@@ -92,14 +90,11 @@ fn set_phases(services: &mut Services<'_>) {
     let mut ready: Vec<&str> =
         pending_dependencies.iter().filter(|(_, count)| **count == 0).map(|(name, _)| *name).collect();
     while let Some(name) = ready.pop() {
-        // A dependent of a job must wait for the next phase.
-        let earliest_phase = services[name].phase + usize::from(services[name].is_job);
         let depth = services[name].depth + 1;
         for dependent in dependents.remove(name).unwrap_or_default() {
             let Some(service) = services.get_mut(dependent) else { continue };
             let Some(count) = pending_dependencies.get_mut(dependent) else { continue };
 
-            service.phase = service.phase.max(earliest_phase);
             service.depth = service.depth.max(depth);
             *count -= 1;
             if *count == 0 {
@@ -130,14 +125,13 @@ pub(super) fn dependencies(service: &Service<'_>, services: &Services<'_>) -> Ve
     apps
 }
 
-/// The ids of the apps on which a service depends with `service_healthy`.
-pub(super) fn awaited_health(service: &Service<'_>) -> Vec<String> {
-    let mut apps = Vec::new();
+/// The `depends_on` of a service, on apps and jobs.
+pub(super) fn needs(service: &Service<'_>, services: &Services<'_>) -> Vec<Need> {
+    let mut needs = Vec::new();
     for (name, dependency) in service.node.map("depends_on") {
-        if dependency.text("condition") == Some("service_healthy") {
-            let [id, _] = ids(&service.context.stack, name);
-            apps.push(id);
-        }
+        let Some(target) = services.get(name) else { continue };
+        let [app, job] = ids(&service.context.stack, name);
+        needs.push(Need::read(if target.is_job { job } else { app }, dependency));
     }
-    apps
+    needs
 }

@@ -70,7 +70,6 @@ pub(super) struct Service<'a> {
     pub name: &'a str,
     pub node: &'a Node,
     pub is_job: bool,
-    pub phase: usize,
     /// The length of its longest chain of dependencies.
     pub depth: usize,
     /// The names that the `links` of other services give it.

@@ -101,7 +101,9 @@ fn runtime_keys_become_docker_parameters() {
 }
 
 #[test]
-fn jobs_split_the_stack_into_phases() {
+fn services_need_apps_and_jobs() {
+    use crate::stack::Condition;
+
     let stack = stack(
         "services:
           db: {image: db, restart: 'no', healthcheck: {test: [CMD, ready]}}
@@ -109,11 +111,16 @@ fn jobs_split_the_stack_into_phases() {
           seed: {image: app, deploy: {mode: replicated-job}, depends_on: {migrate: {condition: service_completed_successfully}}}
           web: {image: app, depends_on: [seed], links: ['db:postgres']}",
     );
-    let order: Vec<_> =
-        stack.objects.iter().map(|object| (object.id.as_str(), object.phase, object.one_shot)).collect();
-    let expected =
-        [("/shop/db", 0, false), ("shop-migrate", 0, true), ("shop-seed", 1, true), ("/shop/web", 2, false)];
-    assert_eq!(order[..4], expected);
+    let needs =
+        |id: &str| Vec::from_iter(stack.needs[id].iter().map(|need| (need.id.as_str(), need.condition)));
+    assert_eq!(needs("shop-migrate"), [("/shop/db", Condition::Ready)]);
+    assert_eq!(needs("shop-seed"), [("shop-migrate", Condition::Ready)]);
+    assert_eq!(needs("/shop/web"), [("/shop/db", Condition::Started), ("shop-seed", Condition::Started)]);
+    assert_eq!(Vec::from_iter(stack.prerequisites("/shop/web")), ["/shop/db", "shop-migrate", "shop-seed"]);
+    assert_eq!(
+        Vec::from_iter(stack.objects[..4].iter().map(|object| object.one_shot)),
+        [false, true, true, false]
+    );
     assert_eq!(definition(&stack, "/shop/web")["dependencies"], json!(["/shop/db"]));
     assert_eq!(definition(&stack, "/shop/db")["labels"]["tepui.aliases"], "postgres");
     assert_eq!(definition(&stack, "shop-seed")["group"], "/shop");

@@ -52,8 +52,7 @@ fn translate_project(project: &str, name: &str, options: &Options) -> Stack {
 /// The parts of a stack that reach the cluster, by kind and name.
 fn describe(stack: &Stack) -> BTreeMap<String, Value> {
     let objects = stack.objects.iter().map(|object| {
-        let value =
-            json!({"phase": object.phase, "one_shot": object.one_shot, "definition": object.definition});
+        let value = json!({"one_shot": object.one_shot, "definition": object.definition});
         (format!("{} {}", object.kind, object.id), value)
     });
     let volumes = stack.volumes.values().map(|volume| {

@@ -6,6 +6,7 @@ pub mod health;
 pub mod images;
 pub mod inputs;
 pub mod network;
+pub mod order;
 pub mod placement;
 pub mod planner;
 pub mod release;

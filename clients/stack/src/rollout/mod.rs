@@ -1,12 +1,14 @@
 //! Carries out a plan, except for its removals. Each step can be repeated, so a second `apply` resumes after a failure.
 
 pub mod checks;
+pub mod conductor;
+pub mod create;
 pub mod host_network;
 pub mod jobs;
 pub mod kept_images;
 pub mod notes;
+mod old_versions;
 pub mod outdated_secrets;
-pub mod phases;
 pub mod prepare_volumes;
 pub mod project_files;
 pub mod record;
@@ -16,6 +18,7 @@ pub mod restart;
 pub mod rollback;
 pub mod secrets;
 pub mod settings;
+mod steps;
 pub mod stuck;
 pub mod teardown;
 pub mod volumes;
@@ -24,30 +27,25 @@ pub mod widening;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, bail};
+use api::PathId;
 use api::definition::Definition;
 use api::labels::{DEPLOYMENT_FAILURES_LABEL, STARTED_LABEL};
-use api::{JobName, PathId};
-use client::text::visible;
-use client::{Chronos, History, Marathon, escape, pod_path, with_commit};
+use client::{Marathon, escape, pod_path, with_commit};
 use compose::stack::{Kind, Object};
-use futures_util::future::join_all;
 use http::Method;
 use serde_json::json;
 
 use self::checks::Checks;
-use self::phases::Phases;
-use self::recovery::Recovery;
+use self::conductor::Started;
+use self::steps::Deployed;
 use super::Clients;
-use super::read::feed::Feed;
 use crate::logic::health::broken::Shortfall;
 use crate::logic::health::target::Wait;
-use crate::logic::planner::plan::{self, Action, Plan};
-use crate::logic::planner::services::service_names;
+use crate::logic::planner::plan::{Action, Plan};
 use crate::logic::planner::snapshot::Key;
 use crate::logic::volumes::succession::Predecessor;
 use crate::progress;
-use crate::rollout::jobs::run_once;
 
 /// Takes the claim of default routes, and creates the networks, volumes and secrets.
 pub async fn create_resources(clients: &Clients, plan: &Plan) -> anyhow::Result<()> {
@@ -85,10 +83,18 @@ pub async fn create_resources(clients: &Clients, plan: &Plan) -> anyhow::Result<
     Box::pin(prepare_volumes::run(clients, plan)).await
 }
 
-type Step<'a> = (&'a Object, &'a Action);
+/// What comes before any service is sent: the schedules of backups, the resources, and the removal of former kinds.
+async fn prepare(clients: &Clients, plan: &Plan) -> anyhow::Result<()> {
+    for schedule in &plan.schedules {
+        Box::pin(schedule.send(&clients.master)).await?;
+    }
+    Box::pin(create_resources(clients, plan)).await?;
 
-/// The apps and pods that are starting, with the version of their change.
-type Started = BTreeMap<String, Option<String>>;
+    let obsolete: Vec<Key> = plan.deleted_first().cloned().collect();
+    Box::pin(teardown::delete_workloads(clients, &plan.stack.name, &obsolete)).await
+}
+
+type Step<'a> = (&'a Object, &'a Action);
 
 /// The result of a rollout whose changes stand.
 #[derive(Debug, Default)]
@@ -101,7 +107,7 @@ pub struct Outcome {
     pub shortfall: Shortfall,
 }
 
-/// Deploys the plan phase by phase, and waits for its apps. With `reruns`, services that have finished with success run
+/// Deploys the plan in its order, and waits for its apps. With `reruns`, services that have finished with success run
 /// again.
 pub async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool) -> anyhow::Result<Outcome> {
     Box::pin(run_guarding(clients, plan, wait, reruns, BTreeSet::new())).await
@@ -128,21 +134,16 @@ async fn run_guarding(
     };
     let revocable: Vec<&String> = selected(plan).filter(may_roll_back).map(|(app, _)| &app.id).collect();
     // What is pruned afterwards is needed again if its successor fails, or if one of its clients is rolled back.
-    let is_risky = !plan.predecessors.is_empty() || (!revocable.is_empty() && !plan.removal.is_empty());
+    // Marathon's rollback would leave a service stopped that has made way for a job.
+    let is_risky = !plan.predecessors.is_empty()
+        || (!revocable.is_empty() && (!plan.removal.is_empty() || !plan.writers.is_empty()));
     // A scheduled service gets new code only once the apps are known to work with it.
     let updates_schedule =
         selected(plan).any(|(job, action)| job.definition.is_scheduled_service() && action.changes_image());
     let wait = if is_risky || updates_schedule { Wait::Works } else { wait };
 
     let marathon = &clients.marathon;
-    let name = &plan.stack.name;
-    for schedule in &plan.schedules {
-        Box::pin(schedule.send(&clients.master)).await?;
-    }
-    create_resources(clients, plan).await?;
-
-    let obsolete: Vec<Key> = plan.deleted_first().cloned().collect();
-    Box::pin(teardown::delete_workloads(clients, name, &obsolete)).await?;
+    Box::pin(prepare(clients, plan)).await?;
 
     // A scheduled service must not run rejected code: it is reverted before the apps, and updated only after them.
     let (first, last): (Vec<Step<'_>>, Vec<Step<'_>>) = selected(plan)
@@ -157,9 +158,15 @@ async fn run_guarding(
     }
     Box::pin(super::rollout::widening::run(marathon, plan)).await;
 
-    let mut phases = Phases::new(clients, plan, wait, reruns);
-    let apps = Box::pin(phases.run()).await?;
-    let Phases { mut recovery, started, .. } = phases;
+    let Deployed { apps, started, mut recovery } = Box::pin(steps::run(clients, plan, wait, reruns)).await?;
+    // Chronos may run these as soon as it has them.
+    let jobs = plan.job_order.iter().map(|index| (&plan.stack.objects[*index], &plan.actions[*index]));
+    let others = jobs.filter(|(job, _)| {
+        !job.one_shot && !job.definition.is_scheduled_service() && !plan.skipped.contains(&job.id)
+    });
+    for (job, action) in recovery.admit(others.collect()) {
+        Box::pin(jobs::send(clients, plan, job, action)).await?;
+    }
 
     let checks = Checks { clients, plan, started: &started, guarded };
     let is_working = Box::pin(checks.run(&apps, wait)).await?;
@@ -172,7 +179,7 @@ async fn run_guarding(
 
     Box::pin(send_scheduled(clients, plan, &recovery.admit(last))).await?;
 
-    let has_rerun_jobs = reruns && selected(plan).any(|(object, _)| object.one_shot);
+    let has_rerun_jobs = reruns && selected(plan).any(|(object, _)| object.is_repeated_by_up());
     Ok(Outcome {
         has_started: !started.is_empty() || has_rerun_jobs,
         is_working,
@@ -211,42 +218,13 @@ fn failed_to_send(object: &Object) -> String {
     format!("{}: failed to apply {}", object.location, Key::of(object))
 }
 
-/// Sends the changed apps and pods among `steps`, and gives failed ones another try.
-async fn deploy(
-    feed: &mut Feed<'_>,
-    plan: &Plan,
-    steps: &[Step<'_>],
-    reruns: bool,
-) -> anyhow::Result<Started> {
-    let marathon = feed.marathon;
+/// Sends the changed apps and pods among `steps`.
+async fn deploy(marathon: &Marathon, plan: &Plan, steps: &[Step<'_>]) -> anyhow::Result<Started> {
     let changed =
         |kind| steps.iter().filter(move |(object, action)| object.kind == kind && action.is_change());
     // A widening that has failed leaves its deployment behind.
     let force = plan.is_resumed || !plan.separation.widenings.is_empty();
     let mut started = BTreeMap::new();
-
-    let unchanged_ids: BTreeSet<&String> =
-        steps.iter().filter(|(_, action)| !action.is_change()).map(|(object, _)| &object.id).collect();
-    let live = if unchanged_ids.is_empty() { &[] } else { feed.peek().await? };
-    let mut has_relaunched = false;
-    for app in live.iter().filter(|app| unchanged_ids.contains(&app.id)) {
-        let progress = &app.progress;
-        let is_rerun = (reruns || progress.is_server) && progress.finished > 0;
-        let is_restarted = progress.failed > 0 || is_rerun;
-        // The files match the cluster again, and the request clears the warning about the rollback.
-        let is_reverted = progress.rolled_back.is_some() && progress.finished == 0;
-
-        if is_restarted || is_reverted || progress.state == "delayed" {
-            relaunch(marathon, &app.id).await?;
-            has_relaunched = true;
-        }
-        if is_restarted || !app.deployments.is_empty() {
-            started.insert(app.id.clone(), None);
-        }
-    }
-    if has_relaunched {
-        feed.reset();
-    }
 
     // Pods go first, since apps can depend on them.
     for (pod, _) in changed(Kind::Pod) {
@@ -317,70 +295,4 @@ async fn send_scheduled(clients: &Clients, plan: &Plan, steps: &[Step<'_>]) -> a
         }
     }
     Ok(())
-}
-
-/// Sends the changed jobs of a phase, and runs its one-shot jobs in parallel.
-async fn run_jobs(
-    clients: &Clients,
-    plan: &Plan,
-    phase: usize,
-    reruns: bool,
-    recovery: &mut Recovery<'_>,
-) -> anyhow::Result<()> {
-    let chronos = &clients.chronos;
-    let mut due = Vec::new();
-    for (job, action) in
-        plan.job_order.iter().map(|index| (&plan.stack.objects[*index], &plan.actions[*index]))
-    {
-        let is_left_alone = (matches!(action, Action::Keep) && !reruns) || recovery.is_withheld(&job.id);
-        if !job.ends_phase(phase) || plan.skipped.contains(&job.id) || is_left_alone {
-            continue;
-        }
-
-        if job.one_shot && matches!(action, Action::Update(_)) {
-            wait_until_idle(chronos, &JobName::new(&job.id).map_err(|why| anyhow!(why))?).await?;
-            // A run of the old definition may wait for an agent, and must not count for the new one.
-            chronos.send(Method::DELETE, &format!("/task/kill/{}", escape(&job.id)), None).await?;
-        }
-        if action.is_change() {
-            let body = plan::job_body(job);
-            chronos.send(Method::POST, "/iso8601", Some(&body)).await.with_context(|| failed_to_send(job))?;
-        }
-        if job.one_shot {
-            // The run of an unchanged job may join one that is active already.
-            due.push((JobName::new(&job.id).map_err(|why| anyhow!(why))?, !action.is_change()));
-        }
-    }
-
-    let names = service_names(&plan.stack.name, &plan.origin);
-    let runs = due.iter().map(|(job, is_unchanged)| {
-        let name = names.get(job.as_str()).map_or(job.as_str(), String::as_str);
-        Box::pin(run_once(chronos, job, name, *is_unchanged))
-    });
-    let mut succeeded = Vec::new();
-    let mut failures = BTreeMap::new();
-    for ((job, _), result) in due.iter().zip(join_all(runs).await) {
-        match result {
-            Ok(_) => succeeded.push(job.to_string()),
-            Err(error) => drop(failures.insert(job.to_string(), format!("{error:#}"))),
-        }
-    }
-    recovery.record(&succeeded, failures)
-}
-
-/// Waits for the run of an interrupted `apply`. Killing it could leave a migration half done.
-async fn wait_until_idle(chronos: &Chronos, job: &JobName) -> anyhow::Result<()> {
-    let mut is_noted = false;
-    let is_idle = |history: &History| {
-        let running = history.runs.iter().find(|run| run.outcome == "running");
-        let Some(task) = running.and_then(|run| run.task.as_ref()) else { return Some(()) };
-        if !std::mem::replace(&mut is_noted, true) {
-            progress::note(format_args!(
-                "{job}: waiting for its earlier run to finish; `tepui stop {}` stops it",
-                visible(&task.id)
-            ));
-        }
-        None
-    };
-    Ok(Box::pin(chronos.follow(job, is_idle)).await?)
 }

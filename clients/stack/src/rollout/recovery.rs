@@ -6,15 +6,14 @@ use std::time::Instant;
 use anyhow::ensure;
 use client::App;
 use client::text::visible;
-use compose::stack::Kind;
 
-use super::{Step, relaunch, watch};
+use super::watch::{Results, Watch};
+use super::{Step, relaunch};
 use crate::Clients;
 use crate::logic::health::broken::{Need, Shortfall, blockers, needs_dependencies};
 use crate::logic::health::outages::Outages;
 use crate::logic::health::target::{Target, Wait};
 use crate::logic::planner::plan::Plan;
-use crate::read::feed::Feed;
 use crate::read::outages::find_blocked;
 
 pub(super) struct Recovery<'a> {
@@ -34,7 +33,7 @@ impl<'a> Recovery<'a> {
     }
 
     /// The broken services for which a step has to wait.
-    pub fn blockers(&self, (object, action): Step<'_>) -> BTreeSet<String> {
+    fn blockers(&self, (object, action): Step<'_>) -> BTreeSet<String> {
         if needs_dependencies(object, action, self.reruns) {
             blockers(self.plan, object, &self.unresolved)
         } else {
@@ -71,42 +70,49 @@ impl<'a> Recovery<'a> {
         Ok(())
     }
 
-    /// Waits until each app among `targets` works or has failed, and returns those that work.
-    pub async fn await_apps(
-        &mut self,
-        mut targets: BTreeMap<String, Target>,
-        need: Need,
-    ) -> anyhow::Result<Vec<App>> {
-        let is_job = |id: &String| self.plan.steps().any(|(job, _)| job.kind == Kind::Job && job.id == *id);
-        targets.retain(|id, _| !is_job(id) && !self.shortfall.failures.contains_key(id));
-        let awaited: BTreeSet<String> = targets.keys().cloned().collect();
-        if awaited.is_empty() {
-            return Ok(Vec::new());
-        }
-
-        // The rollout may have removed the cause of a crash loop since their last launch.
-        let Clients { marathon, master, .. } = self.clients;
-        let mut feed = Feed::new(marathon, &self.plan.stack.name);
-        for app in feed.peek().await? {
-            if awaited.contains(&app.id) && app.progress.state == "delayed" {
-                relaunch(marathon, &app.id).await?;
-            }
-        }
-
-        let limits = self.plan.broken.wait_limits(&awaited, need, Instant::now());
-        let watch::Results { mut apps, mut failures } =
-            Box::pin(watch::follow_each(&mut feed, targets, self.wait, limits)).await?;
-        apps.retain(|app| awaited.contains(&app.id) && !failures.contains_key(&app.id));
-
-        let find_silent = |outages: &Outages| {
-            apps.iter().filter_map(|app| Some((app.id.clone(), outages.find_silent_instance(app)?))).collect()
-        };
-        for (id, blocker) in Box::pin(find_blocked(master, &find_silent)).await? {
-            failures.insert(id.clone(), format!("{}: {blocker}", visible(&id)));
-        }
-        apps.retain(|app| !failures.contains_key(&app.id));
+    /// Waits until each of these apps works or has failed, and returns those that work.
+    pub async fn await_excused(&mut self, mut targets: BTreeMap<String, Target>) -> anyhow::Result<Vec<App>> {
+        targets.retain(|id, _| !self.shortfall.failures.contains_key(id));
+        let Results { apps, failures } =
+            Box::pin(await_apps(self.clients, self.plan, targets, self.wait, Need::Result)).await?;
 
         self.record(&Vec::from_iter(apps.iter().map(|app| app.id.clone())), failures)?;
         Ok(apps)
     }
+}
+
+/// Waits until each of these broken apps works or has failed. The result has only those that work.
+pub(super) async fn await_apps(
+    clients: &Clients,
+    plan: &Plan,
+    targets: BTreeMap<String, Target>,
+    wait: Wait,
+    need: Need,
+) -> anyhow::Result<Results> {
+    let awaited: BTreeSet<String> = targets.keys().cloned().collect();
+    if awaited.is_empty() {
+        return Ok(Results::default());
+    }
+
+    // The rollout may have removed the cause of a crash loop since their last launch.
+    let Clients { marathon, master, .. } = clients;
+    let mut watch = Watch::new(marathon, &plan.stack.name);
+    for app in watch.feed.peek().await? {
+        if awaited.contains(&app.id) && app.progress.state == "delayed" {
+            relaunch(marathon, &app.id).await?;
+        }
+    }
+
+    let limits = plan.broken.wait_limits(&awaited, need, Instant::now());
+    let Results { mut apps, mut failures } = Box::pin(watch.follow_each(targets, wait, limits)).await?;
+    apps.retain(|app| awaited.contains(&app.id) && !failures.contains_key(&app.id));
+
+    let find_silent = |outages: &Outages| {
+        apps.iter().filter_map(|app| Some((app.id.clone(), outages.find_silent_instance(app)?))).collect()
+    };
+    for (id, blocker) in Box::pin(find_blocked(master, &find_silent)).await? {
+        failures.insert(id.clone(), format!("{}: {blocker}", visible(&id)));
+    }
+    apps.retain(|app| !failures.contains_key(&app.id));
+    Ok(Results { apps, failures })
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use api::PathId;
 use api::definition::{AppDefinition, PodDefinition, Scalars};
-use api::labels::INSTANCES_LABEL;
+use api::labels::{INSTANCES_LABEL, STOPPED_FOR_VOLUME_LABEL};
 use client::stack_apps::STOPPED_LABEL;
 use client::text::visible;
 use client::{Accepted, Marathon, Master, app_path, escape, pod_path};
@@ -130,11 +130,24 @@ async fn delete_network(master: &Master, key: &Key) -> anyhow::Result<()> {
 }
 
 /// Scales an app or a pod to 0, and records its number of instances for the next `apply`.
-pub async fn stop(marathon: &Marathon, Stop { key, count }: &Stop) -> anyhow::Result<Accepted> {
+pub async fn stop(marathon: &Marathon, app: &Stop) -> anyhow::Result<Accepted> {
+    stop_for(marathon, app, &[]).await
+}
+
+/// Like [`stop`]. With `jobs`, it [marks](api::job_stop) the stop as one that a deploy must end.
+pub(super) async fn stop_for(
+    marathon: &Marathon,
+    Stop { key, count }: &Stop,
+    jobs: &[&str],
+) -> anyhow::Result<Accepted> {
     let id = PathId::new(&key.id);
     let mark = |labels: &mut Scalars| {
         labels.insert(STOPPED_LABEL.to_owned(), count.to_string().into());
         labels.remove(INSTANCES_LABEL);
+        labels.remove(STOPPED_FOR_VOLUME_LABEL);
+        if !jobs.is_empty() {
+            labels.insert(STOPPED_FOR_VOLUME_LABEL.to_owned(), api::job_stop::mark(jobs).into());
+        }
     };
     let (path, body) = if key.kind == Kind::Pod {
         let mut pod: PodDefinition = marathon.get(&pod_path(&id)).await?;

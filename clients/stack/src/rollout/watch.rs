@@ -1,10 +1,11 @@
 //! Waits until the apps and pods of a stack run, work or have stopped.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use api::PathId;
+use api::labels::STARTED_LABEL;
 use client::{App, Marathon, StackStatus};
 
 use super::notes::{Notes, report_failure};
@@ -52,28 +53,7 @@ pub async fn apps(
     targets: BTreeMap<String, Target>,
     wait: Wait,
 ) -> anyhow::Result<Vec<App>> {
-    follow(&mut Feed::new(marathon, stack), targets, wait).await
-}
-
-/// Like [`apps`], with a feed that may have read the first status already.
-pub(super) async fn follow(
-    feed: &mut Feed<'_>,
-    targets: BTreeMap<String, Target>,
-    wait: Wait,
-) -> anyhow::Result<Vec<App>> {
-    let Results { apps, failures } = Box::pin(observe(feed, targets, wait, End::FirstFailure)).await?;
-    ensure!(failures.is_empty(), "{}", Vec::from_iter(failures.into_values()).join("\n"));
-    Ok(apps)
-}
-
-/// Like [`follow`], but a failure ends only the wait for that target. A target that is pending at its limit fails too.
-pub async fn follow_each(
-    feed: &mut Feed<'_>,
-    targets: BTreeMap<String, Target>,
-    wait: Wait,
-    limits: WaitLimits,
-) -> anyhow::Result<Results> {
-    Box::pin(observe(feed, targets, wait, End::EachTarget(limits))).await
+    Watch::new(marathon, stack).follow(targets, wait).await
 }
 
 #[derive(Default)]
@@ -91,54 +71,145 @@ enum End {
     EachTarget(WaitLimits),
 }
 
-async fn observe(
-    feed: &mut Feed<'_>,
-    mut targets: BTreeMap<String, Target>,
-    wait: Wait,
-    end: End,
-) -> anyhow::Result<Results> {
-    let Feed { marathon, stack, .. } = *feed;
-    let mut notes = Notes::default();
-    let mut stuck = StuckApps::without_rollback_advice();
-    let pulls = Pulls::default();
-    // The dependencies for which a target waits, and which this command hasn't changed.
-    let mut awaited_dependencies: BTreeMap<String, Target> = BTreeMap::new();
-    let mut last_explained = Instant::now();
-    let mut errors = BTreeMap::new();
+/// What the targets must satisfy.
+#[derive(Clone, Copy)]
+pub(super) enum Waits<'a> {
+    /// The same for all, but one that holds another back must work.
+    All(Wait),
+    /// By id.
+    Each(&'a BTreeMap<String, Wait>),
+}
 
-    while !targets.is_empty() {
-        let StackStatus { apps: stack_apps, unfinished, .. } =
-            without_finished_deployments(feed.next().await?);
-        let by_id: BTreeMap<&String, &App> = stack_apps.iter().map(|app| (&app.id, app)).collect();
+/// The targets in one status.
+#[derive(Default)]
+pub(super) struct Verdicts<'a> {
+    pub done: Vec<&'a App>,
+    pub pending: Vec<&'a App>,
+}
 
-        // The failure of a dependency would hold its dependents back for ever.
-        let is_awaited = |id: &String| targets.contains_key(id) || awaited_dependencies.contains_key(id);
-        let held = stack_apps.iter().filter(|app| app.progress.is_held && is_awaited(&app.id));
-        let needed: BTreeSet<&String> = held.flat_map(|app| &app.dependencies).collect();
-        let is_rolling_back = stack_apps.iter().any(|app| {
+/// Judges the statuses of a stack, and says what its apps wait for. Successive waits don't repeat those notes.
+pub struct Watch<'a> {
+    pub feed: Feed<'a>,
+    notes: Notes,
+    stuck: StuckApps,
+    pulls: Pulls,
+    /// The dependencies for which a target waits, and which aren't targets themselves.
+    awaited_dependencies: BTreeMap<String, Target>,
+    last_explained: Instant,
+}
+
+impl<'a> Watch<'a> {
+    pub fn new(marathon: &'a Marathon, stack: &'a str) -> Watch<'a> {
+        Watch {
+            feed: Feed::new(marathon, stack),
+            notes: Notes::default(),
+            stuck: StuckApps::without_rollback_advice(),
+            pulls: Pulls::default(),
+            awaited_dependencies: BTreeMap::new(),
+            last_explained: Instant::now(),
+        }
+    }
+
+    /// See [`apps`].
+    pub async fn follow(
+        &mut self,
+        targets: BTreeMap<String, Target>,
+        wait: Wait,
+    ) -> anyhow::Result<Vec<App>> {
+        let Results { apps, failures } = Box::pin(self.observe(targets, wait, End::FirstFailure)).await?;
+        ensure!(failures.is_empty(), "{}", Vec::from_iter(failures.into_values()).join("\n"));
+        Ok(apps)
+    }
+
+    /// Like [`Watch::follow`], but a failure ends only the wait for that target. A target that is pending at its limit
+    /// fails too.
+    pub async fn follow_each(
+        &mut self,
+        targets: BTreeMap<String, Target>,
+        wait: Wait,
+        limits: WaitLimits,
+    ) -> anyhow::Result<Results> {
+        Box::pin(self.observe(targets, wait, End::EachTarget(limits))).await
+    }
+
+    async fn observe(
+        &mut self,
+        mut targets: BTreeMap<String, Target>,
+        wait: Wait,
+        end: End,
+    ) -> anyhow::Result<Results> {
+        let mut errors = BTreeMap::new();
+        self.last_explained = Instant::now();
+        while !targets.is_empty() {
+            let status = without_finished_deployments(self.feed.next().await?);
+            let earlier_errors = errors.len();
+            let mut pending =
+                Box::pin(self.judge(&status, &mut targets, Waits::All(wait), &mut errors)).await.pending;
+
+            let has_new_error = errors.len() > earlier_errors;
+            match end {
+                End::FirstFailure if has_new_error => pending.clear(),
+                End::FirstFailure => {}
+                End::EachTarget(limits) => {
+                    let is_given_up = |app: &mut &App| {
+                        limits.is_reached(app, &targets[&app.id], Instant::now())
+                            || (has_new_error && app.progress.is_held)
+                    };
+                    for app in pending.extract_if(.., is_given_up) {
+                        self.give_up(app, &targets[&app.id], &mut errors).await;
+                    }
+                    targets.retain(|id, _| !errors.contains_key(id));
+                }
+            }
+            if pending.is_empty() {
+                return Ok(Results { apps: status.apps, failures: errors });
+            }
+            self.explain(pending).await;
+        }
+        Ok(Results::default())
+    }
+
+    /// Judges the targets by one status, and adds to `errors` those that fail, or whose dependencies do.
+    pub(super) async fn judge<'s>(
+        &mut self,
+        status: &'s StackStatus,
+        targets: &mut BTreeMap<String, Target>,
+        waits: Waits<'_>,
+        errors: &mut BTreeMap<String, String>,
+    ) -> Verdicts<'s> {
+        let marathon = self.feed.marathon;
+        let by_id: BTreeMap<&String, &App> = status.apps.iter().map(|app| (&app.id, app)).collect();
+        let is_rolling_back = status.apps.iter().any(|app| {
             let config = &app.version_info.last_config_change_at;
             !app.deployments.is_empty() && targets.get(&app.id).is_some_and(|target| *config < target.config)
         });
 
+        // The failure of a dependency would hold its dependents back for ever.
+        let mut holders = BTreeMap::new();
+        for app in status.apps.iter().filter(|app| app.progress.is_held) {
+            if targets.contains_key(&app.id) || self.awaited_dependencies.contains_key(&app.id) {
+                let dependencies = app.dependencies.iter().filter_map(|id| by_id.get(id).copied());
+                let holding = dependencies.filter(|dependency| may_hold_back(dependency, app));
+                holders.extend(holding.map(|dependency| (&dependency.id, dependency)));
+            }
+        }
+        holders.retain(|id, _| status.unfinished.contains(id));
+
         let now = Instant::now();
-        let mut pending = Vec::new();
-        let earlier_errors = errors.len();
-        let unchanged = needed.iter().filter(|id| unfinished.contains(id) && !targets.contains_key(**id));
-        for &app in unchanged.filter_map(|id| by_id.get(id)) {
-            let dependency = awaited_dependencies.entry(app.id.clone()).or_default();
+        for app in holders.values().filter(|app| !targets.contains_key(&app.id)) {
+            let dependency = self.awaited_dependencies.entry(app.id.clone()).or_default();
             match dependency.observe(app, Wait::Works, now) {
                 WaitState::Done => {}
-                WaitState::Failed(why) => {
-                    report_failure(marathon, app, dependency, &why, &mut errors).await;
-                }
+                WaitState::Failed(why) => report_failure(marathon, app, dependency, &why, errors).await,
                 WaitState::Pending => {
-                    notes.print(&app.id, "needed", "its dependents wait until it works".to_owned());
-                    notes.print_progress(app, dependency);
+                    self.notes.print(&app.id, "needed", "its dependents wait until it works".to_owned());
+                    self.notes.print_progress(app, dependency);
                 }
             }
         }
 
-        for (id, target) in &mut targets {
+        let mut verdicts = Verdicts::default();
+        for (id, target) in targets {
             let Some(&app) = by_id.get(id) else {
                 // The rollback of a deployment deletes its new apps. Its cause is reported when it has finished.
                 if !is_rolling_back {
@@ -147,58 +218,65 @@ async fn observe(
                 continue;
             };
 
-            let is_blocking = needed.contains(id)
-                && unfinished.contains(id)
-                && (app.old_count() > 0 || !app.health_checks.is_empty());
-            match target.observe(app, if is_blocking { Wait::Works } else { wait }, now) {
-                WaitState::Done => {}
-                WaitState::Failed(why) => {
-                    report_failure(marathon, app, target, &why, &mut errors).await;
-                }
-                WaitState::Pending if app.progress.is_held => pending.push(app),
+            let is_blocking =
+                holders.contains_key(id) && (app.old_count() > 0 || !app.health_checks.is_empty());
+            let wait = match waits {
+                Waits::All(_) if is_blocking => Wait::Works,
+                Waits::All(wait) => wait,
+                Waits::Each(waits) => waits[id],
+            };
+            match target.observe(app, wait, now) {
+                WaitState::Done => verdicts.done.push(app),
+                WaitState::Failed(why) => report_failure(marathon, app, target, &why, errors).await,
+                WaitState::Pending if app.progress.is_held => verdicts.pending.push(app),
                 WaitState::Pending => {
-                    notes.print_progress(app, target);
+                    self.notes.print_progress(app, target);
                     if !app.deployments.is_empty()
                         && (target.failures.is_empty() || !target.is_tolerated(now))
                         && let Err(error) =
-                            Box::pin(stuck.check(marathon, &PathId::new(id), app, &target.since)).await
+                            Box::pin(self.stuck.check(marathon, &PathId::new(id), app, &target.since)).await
                     {
                         errors.insert(id.clone(), format!("{error:#}"));
                     } else {
-                        pending.push(app);
+                        verdicts.pending.push(app);
                     }
                 }
             }
         }
-
-        let has_new_error = errors.len() > earlier_errors;
-        match end {
-            End::FirstFailure if has_new_error => pending.clear(),
-            End::FirstFailure => {}
-            End::EachTarget(limits) => {
-                let is_given_up = |app: &mut &App| {
-                    limits.is_reached(app, &targets[&app.id], now) || (has_new_error && app.progress.is_held)
-                };
-                for app in pending.extract_if(.., is_given_up) {
-                    let why = format!("it isn't ready: {}", status::progress(app));
-                    report_failure(marathon, app, &targets[&app.id], &why, &mut errors).await;
-                }
-                targets.retain(|id, _| !errors.contains_key(id));
-            }
-        }
-        if pending.is_empty() {
-            return Ok(Results { apps: stack_apps, failures: errors });
-        }
-
-        if last_explained.elapsed() > EXPLAIN_INTERVAL {
-            if let Some(problem) = marathon.problem().await {
-                notes.print(stack, "problem", problem);
-            }
-            for app in pending.into_iter().filter(|app| !app.progress.is_held).take(MAX_EXPLAINED) {
-                Box::pin(notes.explain(marathon, &pulls, app)).await;
-            }
-            last_explained = Instant::now();
-        }
+        verdicts
     }
-    Ok(Results::default())
+
+    /// Adds to `errors` a target that is still pending.
+    pub(super) async fn give_up(&self, app: &App, target: &Target, errors: &mut BTreeMap<String, String>) {
+        let why = format!("it isn't ready: {}", status::progress(app));
+        report_failure(self.feed.marathon, app, target, &why, errors).await;
+    }
+
+    /// Prints from time to time why these apps are pending.
+    pub(super) async fn explain(&mut self, pending: Vec<&App>) {
+        if pending.is_empty() || self.last_explained.elapsed() <= EXPLAIN_INTERVAL {
+            return;
+        }
+
+        let Feed { marathon, stack, .. } = self.feed;
+        if let Some(problem) = marathon.problem().await {
+            self.notes.print(stack, "problem", problem);
+        }
+        for app in pending.into_iter().filter(|app| !app.progress.is_held).take(MAX_EXPLAINED) {
+            Box::pin(self.notes.explain(marathon, &self.pulls, app)).await;
+        }
+        self.last_explained = Instant::now();
+    }
+}
+
+/// Whether Marathon may be holding an app back for this dependency. It does so only within one deployment.
+fn may_hold_back(dependency: &App, app: &App) -> bool {
+    let started = app.labels.get(STARTED_LABEL).and_then(|ids| ids.as_str()).unwrap_or_default();
+    let has_started = dependency.old_count() == 0 && !dependency.lacks_instances();
+    let is_met = has_started && started.split(',').any(|id| id == dependency.id);
+    !is_met
+        && dependency
+            .deployments
+            .iter()
+            .any(|shared| app.deployments.iter().any(|other| other.id == shared.id))
 }

@@ -185,7 +185,7 @@ impl Definitions {
             definition.set_label(LABEL, &self.stack.name);
         }
         let location = node.at.clone();
-        self.stack.objects.push(Object { kind, id, definition, phase: 0, one_shot: false, location });
+        self.stack.objects.push(Object { kind, id, definition, one_shot: false, location });
         self.nodes.push(node.clone());
     }
 

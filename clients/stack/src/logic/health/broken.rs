@@ -161,7 +161,7 @@ pub fn spared_since(
 /// Whether a step waits for broken dependencies: it brings a new version, or runs a one-shot job.
 pub fn needs_dependencies(object: &Object, action: &Action, reruns: bool) -> bool {
     match action {
-        Action::Keep => reruns && object.one_shot,
+        Action::Keep => reruns && object.is_repeated_by_up(),
         Action::Update(changes) => action.replaces() && !changes.iter().all(is_scaling),
         Action::Create | Action::Rerun => true,
     }

@@ -528,7 +528,7 @@ mod tests {
         let read = if kind == Kind::Job { Definition::of_job } else { Definition::of_app };
         let definition = read(&json!({"container": {"image": image, "docker": {"image": image}}}));
         let location = Location::default();
-        let object = Object { kind, id: "x".to_owned(), definition, phase: 0, one_shot: false, location };
+        let object = Object { kind, id: "x".to_owned(), definition, one_shot: false, location };
         let live = read(live);
         let resolved = live.app().and_then(|app| app.resolved_image(live.image()));
         Service::new("x", &object, Some(&live), resolved.as_ref(), false)

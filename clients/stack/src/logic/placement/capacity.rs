@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use api::definition::Definition;
 use api::labels::{START_FIRST, UPDATE_ORDER_LABEL, UPDATE_PARALLELISM_LABEL};
 use client::room::{self, AgentRoom, Amounts, RESOURCES, milli};
 use client::{Agent, App, Capacity, RoleQuota, WorkloadShare};
@@ -64,6 +65,12 @@ fn instances_on(app: &App, agent: &Agent) -> u32 {
 fn is_start_first<'a>(label: impl Fn(&str) -> Option<&'a str>, count: f64) -> bool {
     label(UPDATE_PARALLELISM_LABEL).is_some()
         && label(UPDATE_ORDER_LABEL).map_or(count > 1.0, |order| order == START_FIRST)
+}
+
+/// Whether the old instances of an app serve until their replacements work.
+pub fn updates_start_first(app: &Definition) -> bool {
+    // One on each agent counts as several.
+    is_start_first(|key| app.label(key), app.count().number().map_or(2.0, f64::from))
 }
 
 impl Demand<'_> {
@@ -199,23 +206,25 @@ fn check_quota(
         plan.roles.get(&demand.object.id).or(demand.live.map(|app| &app.role)) == Some(name)
     };
     let role_demands: Vec<&Demand<'_>> = demands.iter().filter(has_role).collect();
+    let prerequisites: BTreeMap<&str, _> =
+        plan.stack.needs.keys().map(|id| (id.as_str(), plan.stack.prerequisites(id))).collect();
     for resource in RESOURCES {
         let Some(limit) = role.quota.limit.scalar(resource) else { continue };
         let held = |app: &&App| usage.consumed_by(app, resource);
         let freed: f64 = stopped.iter().map(held).sum();
         let left = (limit - role.quota.consumed.scalar(resource).unwrap_or_default() + freed).max(0.0);
 
-        // The growth of all apps up to this one's phase, plus one instance for a one-shot job or a start-first update,
-        // plus the predecessors that stop in a later phase.
+        // The growth of all apps that don't wait for this one, plus one instance for a one-shot job or a start-first
+        // update, plus the predecessors that stop only after that job.
         let peak = |demand: &Demand<'_>| {
-            let apps = role_demands
-                .iter()
-                .filter(|other| !other.object.one_shot && other.object.phase <= demand.object.phase);
+            let is_later =
+                |id: &str| prerequisites.get(id).is_some_and(|ids| ids.contains(demand.object.id.as_str()));
+            let apps =
+                role_demands.iter().filter(|other| !other.object.one_shot && !is_later(&other.object.id));
             let is_extra = demand.object.one_shot || demand.starts_first();
             let stops_later = |app: &&&App| {
-                plan.predecessors
-                    .iter()
-                    .any(|old| old.stop.key.id == app.id && old.phase > demand.object.phase)
+                let mut predecessors = plan.predecessors.iter().filter(|old| old.stop.key.id == app.id);
+                demand.object.one_shot && predecessors.any(|old| old.users.iter().all(|user| is_later(user)))
             };
             apps.map(|app| app.growth(resource)).sum::<f64>()
                 + stopped.iter().filter(stops_later).map(held).sum::<f64>()

@@ -28,6 +28,7 @@ use crate::logic::health::status;
 use crate::logic::network::default_route::NewClaim;
 use crate::logic::network::separation::Transition;
 use crate::logic::network::separation::widening::Widening;
+use crate::logic::order::writers::Writer;
 use crate::logic::placement::PlacedVolume;
 use crate::logic::volumes::fills::Fill;
 use crate::logic::volumes::renewal::Renewal;
@@ -103,6 +104,8 @@ pub struct Plan {
     pub blockers: Vec<Stop>,
     /// Apps to be pruned whose volume or port another app takes over. They must have ended before it starts.
     pub predecessors: Vec<Predecessor>,
+    /// The old versions that stop before one-shot jobs run.
+    pub writers: Vec<Writer>,
     pub removal: Removal,
     /// The former apps of services that are jobs now, and the reverse, and the scheduled services that a rollback
     /// removes.

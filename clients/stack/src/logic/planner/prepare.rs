@@ -43,6 +43,7 @@ use crate::logic::network::{
     addresses, firewall, networks, openings, port_limits, ports, real_ports, rivals, routes, separation,
     subnet,
 };
+use crate::logic::order::writers;
 use crate::logic::placement::hosts::Hosts;
 use crate::logic::placement::{self, capacity, requirements};
 use crate::logic::volumes::{
@@ -106,6 +107,7 @@ pub fn plan(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Fi
         plan.fills = fills::find(&plan, agents);
         plan.renewal = renewal::find(facts, &plan, project, &options.selection, &mut findings);
     }
+    plan.writers = writers::find(&plan, snapshot);
     plan.origin = facts.origin.clone();
     plan.remarks.extend(remark);
     if facts.has_agents {

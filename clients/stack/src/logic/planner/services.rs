@@ -125,7 +125,6 @@ impl ServiceSelection {
             if !selected.contains(name) {
                 plan.skipped.insert(object.id.clone());
                 plan.actions[index] = Action::Keep;
-                plan.stack.awaited_health.remove(&index);
                 continue;
             }
 

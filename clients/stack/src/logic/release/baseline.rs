@@ -32,7 +32,7 @@ impl Baseline {
     }
 }
 
-/// Stands in for the plan of the last apply, with the phases and placement of the `next` one. `None` unless that apply
+/// Stands in for the plan of the last apply, with the order and placement of the `next` one. `None` unless that apply
 /// has recorded no release, and may have worked nevertheless.
 pub fn template(next: &Plan, Current { record, snapshot, .. }: &Current) -> Option<Plan> {
     let last = record.last_result.as_ref()?;

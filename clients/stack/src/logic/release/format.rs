@@ -19,6 +19,7 @@ use model::stack_inputs::StackInputs;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::order::{self, StoredNeed};
 use crate::logic::definitions::native::typed;
 use crate::logic::definitions::restarts::COUNTER_LABELS;
 use crate::logic::files::secrets::hash;
@@ -69,7 +70,7 @@ pub struct StoredObject {
     #[serde(with = "StoredKind")]
     pub kind: Kind,
     pub id: String,
-    /// A one-shot job has only its name: a rollback leaves it alone, and needs only its phase.
+    /// A one-shot job has only its name: a rollback leaves it alone, and needs only its place in the order.
     pub definition: Value,
     #[serde(flatten)]
     pub traits: Traits,
@@ -78,6 +79,10 @@ pub struct StoredObject {
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Traits {
+    /// What it waits for. Without that, `phase` and `awaited_health` give its [order](super::order).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub needs: Option<Vec<StoredNeed>>,
+    /// The CLI of 74e92c32f deploys by ascending phases: first the apps of each, then its one-shot jobs.
     pub phase: usize,
     pub one_shot: bool,
     /// Whether it has persistent volumes.
@@ -132,10 +137,11 @@ impl Release {
     /// Describes what the stack runs after `plan`. `shown` has Marathon's definitions of its apps and pods, by id.
     pub fn capture(plan: &Plan, snapshot: &Snapshot, shown: &BTreeMap<String, Value>) -> Release {
         let stack = &plan.stack;
-        let objects: Vec<StoredObject> = snapshot
+        let mut objects: Vec<StoredObject> = snapshot
             .owned_by(&stack.name)
             .filter_map(|key| capture_object(stack, key, &snapshot.objects[key], shown))
             .collect();
+        order::store(stack, &mut objects);
         let sets = stack.placement_sets.iter().filter_map(|set| capture_set(stack, set, &objects));
         let placement_sets = sets.collect();
 
@@ -290,19 +296,17 @@ fn capture_object(
         (Kind::Network, _) => capture_network(deployed, planned)?,
     };
 
-    let last_phase = stack.objects.iter().map(|object| object.phase).max().unwrap_or_default();
     let ports = stack.fixed_host_ports.iter().filter(|fixed| Some(fixed.object) == index);
     let traits = Traits {
-        phase: planned.map_or(last_phase, |object| object.phase),
         one_shot,
         is_resident: deployed.volumes.is_some(),
         uses_host: index.is_some_and(|index| stack.host_users.contains(&index)),
-        awaited_health: index.and_then(|index| stack.awaited_health.get(&index)).cloned().unwrap_or_default(),
         fixed_host_ports: ports.map(|fixed| fixed.port).collect(),
         images: match key.kind {
             Kind::App => images(&deployed.definition, &definition),
             kind => images(&typed(kind, &definition), &definition),
         },
+        ..Traits::default()
     };
     Some(StoredObject { kind: key.kind, id: key.id.clone(), definition, traits })
 }
@@ -360,7 +364,7 @@ fn capture_network(deployed: &Deployed, planned: Option<&Object>) -> Option<Valu
 }
 
 /// The images of a workload's containers and volumes.
-fn images(definition: &Definition, json: &Value) -> BTreeSet<String> {
+pub fn images(definition: &Definition, json: &Value) -> BTreeSet<String> {
     let mut names = vec![definition.image()];
     names.extend(definition.volumes().iter().map(|volume| volume.image.as_str()));
     if let Definition::Pod(pod) = definition {

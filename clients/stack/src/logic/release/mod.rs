@@ -7,10 +7,11 @@ pub mod baseline;
 pub mod choice;
 mod format;
 pub mod lost;
+mod order;
 mod policy;
 mod restore;
 #[cfg(test)]
 mod tests;
 
-pub use format::Release;
-pub use restore::{Current, Restored};
+pub use format::{Release, images};
+pub use restore::{Current, Restored, mark_stopped};

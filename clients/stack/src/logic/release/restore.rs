@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::Count;
 use api::definition::{Definition, Field, NetworkDefinition};
-use api::labels::{INSTANCES_LABEL, STOPPED_LABEL};
+use api::labels::{INSTANCES_LABEL, STOPPED_FOR_VOLUME_LABEL, STOPPED_LABEL};
 use client::masking::Passwords;
 use compose::Location;
 use compose::stack::{FixedHostPort, Kind, Object, PlacementSet, Reference, Stack, Volume};
@@ -19,7 +19,7 @@ use super::format::{
     COUNT_LABELS, Release, StoredObject, StoredSet, count_when_started, is_global, is_one_shot, is_pin,
     is_retired, set_instances, set_pin,
 };
-use super::policy;
+use super::{order, policy};
 use crate::logic::definitions::restarts::COUNTER_LABELS;
 use crate::logic::network::{addresses, ports, separation};
 use crate::logic::planner::plan::{self, Action, Plan};
@@ -75,6 +75,9 @@ impl Restored {
             Stack { name: current.record.name.clone(), needs_dns: release.needs_dns, ..Stack::default() };
         for object in &stored {
             add_object(&mut stack, object, &location);
+        }
+        if release.is_compose {
+            stack.needs = order::restore(&release.objects);
         }
 
         current.snapshot.match_job_names(&stack);
@@ -160,7 +163,7 @@ impl Restored {
     pub fn adapt(&self, plan: &mut Plan) {
         let removal = &mut plan.removal;
         removal.left.extend(removal.volumes.drain(..).map(|volume| volume.path));
-        // An unchanged one-shot job doesn't run, but later phases still wait for the apps of its phase.
+        // An unchanged one-shot job doesn't run, but its dependents still wait for what it needs.
         for job in self.release.objects.iter().filter(|object| object.traits.one_shot) {
             add_object(&mut plan.stack, job, &Location::default());
             plan.actions.push(Action::Keep);
@@ -186,11 +189,9 @@ fn add_object(stack: &mut Stack, stored: &StoredObject, location: &Location) {
         kind: stored.kind,
         id: stored.id.clone(),
         definition: stored.typed(),
-        phase: traits.phase,
         one_shot: traits.one_shot,
         location: location.clone(),
     });
-    stack.awaited_health.insert(index, traits.awaited_health.clone());
     let fixed = |port: &u16| FixedHostPort { port: *port, object: index, location: location.clone() };
     stack.fixed_host_ports.extend(traits.fixed_host_ports.iter().map(fixed));
     if traits.uses_host {
@@ -211,7 +212,11 @@ fn is_stack_stopped(Current { record, snapshot, .. }: &Current) -> bool {
         matches!(key.kind, Kind::App | Kind::Pod) && is_listed(&record.name, &record.origin.services, &key.id)
     };
     let services: Vec<&Key> = snapshot.owned_by(&record.name).filter(is_service).collect();
-    !services.is_empty() && services.into_iter().all(|key| snapshot.objects[key].is_stopped())
+    !services.is_empty() && services.into_iter().all(|key| is_stopped_by_user(&snapshot.objects[key]))
+}
+
+fn is_stopped_by_user(deployed: &Deployed) -> bool {
+    deployed.is_stopped() && deployed.definition.stopped_for().is_none()
 }
 
 /// Leaves a scheduled service stopped or started, whatever it was in the release. Returns a note for the user.
@@ -222,7 +227,7 @@ fn keep_schedule_state(object: &mut Object, is_stopped: bool) -> Option<String> 
 }
 
 /// Scales a definition to 0, as `tepui compose stop` does.
-fn mark_stopped(definition: &mut Definition) {
+pub fn mark_stopped(definition: &mut Definition) {
     let count = count_when_started(definition);
     definition.set_label(STOPPED_LABEL, &count.to_string());
     definition.labels_mut().remove(INSTANCES_LABEL);
@@ -250,7 +255,8 @@ fn choose_host(
 }
 
 /// Gives an object the count and the restart counters that it has in the cluster. `is_pruned`: the last apply
-/// has removed it from the files, and may have stopped it for its successor. Returns a note for the user.
+/// has removed it from the files, and may have stopped it for its successor. Such a stop ends, as does one for a
+/// migration. Returns a note for the user.
 fn keep_state(object: &mut Object, deployed: &Deployed, is_pruned: bool) -> Option<String> {
     let definition = &mut object.definition;
     let live = &deployed.definition;
@@ -276,8 +282,9 @@ fn keep_state(object: &mut Object, deployed: &Deployed, is_pruned: bool) -> Opti
     for label in COUNT_LABELS {
         copy_label(live, definition, label);
     }
-    if is_pruned && deployed.is_stopped() {
+    if (is_pruned && deployed.is_stopped()) || live.stopped_for().is_some() {
         definition.labels_mut().remove(STOPPED_LABEL);
+        definition.labels_mut().remove(STOPPED_FOR_VOLUME_LABEL);
         set_instances(definition, deployed.count().into());
         return None;
     }

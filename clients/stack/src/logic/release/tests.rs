@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::view;
-use compose::stack::{Kind, Stack};
+use compose::stack::{Condition, Kind, Need, Stack};
 use model::overview::FieldChange;
 use model::releases::ReleaseSummary;
 use serde_json::{Value, json};
@@ -342,4 +342,53 @@ fn a_release_still_runs_if_only_its_policy_is_new() {
         let restored = restore(capture(&web(cmd)), &mut current);
         assert_eq!(restored.is_running(&changes, &current.snapshot), is_running, "{cmd}");
     }
+}
+
+/// `web` needs `migrate`, which needs the health of `db`.
+fn migrated_shop() -> (Value, Release) {
+    let deployed = json!([{"id": "/shop/db"}, {"id": "/shop/web", "instances": 2}, {"name": "migrate", "schedule": ONCE}]);
+    let mut files = stack(deployed.clone());
+    let ready = |id: &str| vec![Need { id: id.to_owned(), condition: Condition::Ready, is_required: true }];
+    let needs = [("/shop/db", Vec::new()), ("/shop/web", ready("migrate")), ("migrate", ready("/shop/db"))];
+    files.needs = needs.map(|(id, needs)| (id.to_owned(), needs)).into();
+
+    let release = Release { is_compose: true, ..capture_after(files, &deployed) };
+    (deployed, release)
+}
+
+#[test]
+fn a_release_has_its_order_both_as_needs_and_as_phases() {
+    let (deployed, release) = migrated_shop();
+    let mut content = json!(release);
+    let phases =
+        Vec::from_iter(release.objects.iter().map(|object| (object.id.as_str(), object.traits.phase)));
+    assert_eq!(phases, [("/shop/db", 0), ("/shop/web", 1), ("migrate", 0)]);
+
+    let needs = |content: &Value| {
+        restore(Release::parse(content).unwrap(), &mut current(deployed.clone())).stack.needs
+    };
+    let stored = needs(&content);
+    assert_eq!(
+        (stored["/shop/web"][0].id.as_str(), stored["migrate"][0].condition),
+        ("migrate", Condition::Ready)
+    );
+
+    for object in content["objects"].as_array_mut().unwrap() {
+        object.as_object_mut().unwrap().remove("needs").unwrap();
+    }
+    assert_eq!(needs(&content), stored);
+}
+
+#[test]
+fn a_rollback_ends_a_stop_for_a_migration() {
+    let (_, release) = migrated_shop();
+    let labels = json!({
+        "tepui.stack": "shop", "tepui.stack.stopped": "2", "tepui.stopped-for-volume": api::job_stop::mark(&["migrate"]),
+    });
+    let restored =
+        restore(release, &mut current(json!([{"id": "/shop/web", "instances": 0, "labels": labels}])));
+
+    let [db, web] = &restored.stack.objects[..] else { panic!("{restored:?}") };
+    assert!(!db.definition.is_stopped() && web.definition.count() == 2.into(), "{restored:?}");
+    assert_eq!(web.definition.to_json()["labels"], json!({"tepui.stack": "shop"}));
 }

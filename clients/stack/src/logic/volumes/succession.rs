@@ -22,8 +22,8 @@ pub struct Predecessor {
     pub stop: Stop,
     /// The id of the first app that needs it to have stopped.
     pub successor: String,
-    /// The phase of that app. Until then it keeps serving, so a failed migration causes no outage.
-    pub phase: usize,
+    /// The ids of all such apps. It serves until one of them is sent, so a failed migration causes no outage.
+    pub users: BTreeSet<String>,
 }
 
 /// The `leftovers` that have a volume or a host port of a new app, and must stop before it starts. Without `prunes` a
@@ -58,14 +58,12 @@ pub fn predecessors(
             of_mappings(old.port_mappings()).iter().map(|published| published.port).collect();
         let shared: Vec<_> = volumes.iter().filter(|(path, _)| old_volumes.contains(path)).collect();
         let port_users = ports.iter().filter(|(port, _)| old_ports.contains(port)).map(|(_, app)| *app);
-        let successor = shared.iter().map(|(_, app)| *app).chain(port_users).min_by_key(|app| app.phase);
+        let users: BTreeSet<String> =
+            shared.iter().map(|(_, app)| *app).chain(port_users).map(|app| app.id.clone()).collect();
+        let successor = users.iter().min_by_key(|id| stack.prerequisites(id).len()).cloned();
 
-        if prunes && let Some(app) = successor {
-            predecessors.push(Predecessor {
-                stop: Stop::of(key, snapshot),
-                successor: app.id.clone(),
-                phase: app.phase,
-            });
+        if prunes && let Some(successor) = successor {
+            predecessors.push(Predecessor { stop: Stop::of(key, snapshot), successor, users });
         } else if let Some((path, new_app)) = shared.last()
             && old.count() != 0.into()
         {
@@ -206,6 +204,7 @@ fn successor(path: &str, old: &Definition, new: &Definition) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use compose::stack::{Condition, Need};
     use serde_json::{Value, json};
 
     use super::*;
@@ -229,19 +228,19 @@ mod tests {
     }
 
     #[test]
-    fn a_predecessor_stays_until_the_first_phase_that_needs_its_volume() {
+    fn a_predecessor_stays_until_the_first_app_that_needs_its_volume() {
         let snapshot = snapshot(json!([app("/shop/web", "data")]));
         let mut stack = stack(json!([
             app("/shop/cache", "other"),
             app("/shop/front", "data"),
             app("/shop/jobs", "data")
         ]));
-        stack.objects[1].phase = 2;
-        stack.objects[2].phase = 1;
+        let need = Need { id: "/shop/jobs".to_owned(), condition: Condition::Started, is_required: true };
+        stack.needs.insert("/shop/front".to_owned(), vec![need]);
         let leftovers: Vec<Key> = snapshot.objects.keys().cloned().collect();
         let found = predecessors(&stack, &snapshot, &leftovers, true, &mut Findings::default());
         let [web] = &found[..] else { panic!("{found:?}") };
-        assert_eq!((web.successor.as_str(), web.phase), ("/shop/jobs", 1));
+        assert_eq!((web.successor.as_str(), web.users.len()), ("/shop/jobs", 2));
     }
 
     #[test]

@@ -45,14 +45,9 @@ struct Move<'a> {
 
 /// Whether the old instances of an app are gone before a peer gets its new definition.
 fn is_replaced_before(plan: &Plan, app: &Object, peer: &Object) -> bool {
-    // The apps of a phase with jobs are awaited before those jobs and the next phase.
-    let is_awaited =
-        plan.steps().any(|(job, _)| job.ends_phase(app.phase) && !plan.skipped.contains(&job.id));
-    if peer.phase != app.phase || peer.kind == Kind::Job {
-        return is_awaited && peer.phase >= app.phase;
-    }
-    // Marathon holds a dependent back until all instances are new.
+    // A dependent is held back until all instances are new.
     peer.definition.app().is_some_and(|peer| peer.dependencies.items().contains(&app.id))
+        || plan.stack.prerequisites(&peer.id).contains(app.id.as_str())
 }
 
 /// The apps whose old instances would be cut off from a peer that they have both before and after the plan.
