@@ -2,6 +2,7 @@
 
 mod api;
 mod components;
+mod deploys;
 mod local;
 mod notify;
 mod probe;

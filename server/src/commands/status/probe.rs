@@ -142,6 +142,7 @@ async fn collect(handle: &Handle, zookeeper: &Access) -> Facts {
     let (mut probes, hosts, agents, ensemble) =
         tokio::join!(probes.join_all(), hosts, agents, zookeeper.status());
     probes.sort_by_key(|probe| (probe.server, probe.component));
+    Box::pin(super::deploys::excuse_running(handle, &mut probes)).await;
     let secret_problems = Box::pin(super::secrets::problems(handle, &probes)).await;
     Facts { view, probes, hosts, agents, ensemble, secret_problems }
 }
