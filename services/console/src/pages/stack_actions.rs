@@ -5,10 +5,11 @@ use axum::extract::Path;
 use axum::response::Response;
 use bytes::Bytes;
 use client::delegated::RequestError;
-use client::stack_apps::{change_pod, schedule_change, start_change, stop_change};
+use client::stack_apps::{change_pod, refuse_start, schedule_change, start_change, stop_change};
 use http::Method;
 use model::overview::STACK_LABEL;
 use serde_json::Value;
+use stack::rollout::create::CREATED_LABEL;
 use wire::query::Query;
 
 use super::app::{api_path, pod_path};
@@ -24,7 +25,22 @@ async fn change_apps(request: &PageRequest, stack: &str, action: &str) -> Result
         return Err(RequestError::Refused(http::StatusCode::CONFLICT, why));
     }
 
-    for app in stack_details::apps(request, stack).await? {
+    let apps = stack_details::apps(request, stack).await?;
+    if action == "start" {
+        let created =
+            jobs(request, stack).await?.into_iter().find(|job| job["labels"][CREATED_LABEL].is_string());
+        let created = created.map(|job| {
+            format!(
+                "{} has yet to run. Start this stack with `tepui compose start`.",
+                Definition::of_job(&job).id()
+            )
+        });
+        if let Some(why) = apps.iter().find_map(|app| refuse_start(app)).or(created) {
+            return Err(RequestError::Refused(http::StatusCode::CONFLICT, why));
+        }
+    }
+
+    for app in apps {
         let change = match action {
             "restart" if app.tasks.is_empty() => continue,
             "restart" => {
@@ -51,13 +67,18 @@ async fn change_apps(request: &PageRequest, stack: &str, action: &str) -> Result
     Ok(())
 }
 
+async fn jobs(request: &PageRequest, stack: &str) -> Result<Vec<Value>, RequestError> {
+    // This fails only if no Chronos is configured.
+    let Ok(chronos) = request.chronos() else { return Ok(Vec::new()) };
+    let mut jobs: Vec<Value> = chronos.get("/v1/scheduler/jobs").await?;
+    jobs.retain(|job| job["labels"][STACK_LABEL] == stack);
+    Ok(jobs)
+}
+
 /// Stops or starts the scheduled services of a stack.
 async fn change_schedules(request: &PageRequest, stack: &str, stops: bool) -> Result<(), RequestError> {
-    // This fails only if no Chronos is configured.
-    let Ok(chronos) = request.chronos() else { return Ok(()) };
-    let jobs: Vec<Value> = chronos.get("/v1/scheduler/jobs").await?;
-
-    for job in jobs.iter().filter(|job| job["labels"][STACK_LABEL] == stack) {
+    for job in &jobs(request, stack).await? {
+        let chronos = request.chronos()?;
         let Some(change) = schedule_change(job, stops) else { continue };
         chronos.change(Method::POST, "/v1/scheduler/iso8601", Some(&change)).await?;
         if stops {
