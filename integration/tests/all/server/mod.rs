@@ -13,6 +13,7 @@ mod host;
 mod joins;
 mod logins;
 mod lost_agent;
+mod migrations;
 pub mod notifications;
 mod one_server;
 mod problems;
