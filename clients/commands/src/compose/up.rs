@@ -80,6 +80,13 @@ pub(super) fn describe(command: Command) -> Command {
             wait_timeout
                 .value_parser(|text: &str| parse_duration_or_number(text, "secs"))
                 .help("Stop waiting after this time, or this many seconds, with exit code 1"),
+            switch("no_start", "Only create the services; `start` or `up` then runs them in order")
+                .conflicts_with_all([
+                    "wait",
+                    "abort_on_container_exit",
+                    "abort_on_container_failure",
+                    "exit_code_from",
+                ]),
             switch("no_deps", "Leave out the dependencies of the named services"),
             switch("force_recreate", "Replace the instances even if nothing has changed"),
             switch("no_recreate", "Don't update services that run").conflicts_with("force_recreate"),
@@ -139,6 +146,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         },
         prune: matches.get_flag("remove_orphans"),
         rerun: true,
+        only_creates: matches.get_flag("no_start"),
         uses_prebuilt: true,
         keeps_images: false,
         decisive: match matches.get_one::<String>("exit_code_from") {
@@ -149,7 +157,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         wait: if matches.get_flag("wait") { Wait::Works } else { Wait::Running },
         timeout: matches.get_one::<Duration>("wait_timeout").copied().filter(|timeout| !timeout.is_zero()),
     };
-    if matches.get_flag("detach") || matches.get_flag("wait") || flags.typed::<UpFlags>().dry_run.get()? {
+    let is_detached = ["detach", "wait", "no_start"].iter().any(|flag| matches.get_flag(flag));
+    if is_detached || flags.typed::<UpFlags>().dry_run.get()? {
         return apply::execute(flags, options.clone(), request);
     }
 

@@ -89,6 +89,8 @@ pub struct Request {
     pub prune: bool,
     /// Also start the services that have finished with success.
     pub rerun: bool,
+    /// Leave new and changed services stopped.
+    pub only_creates: bool,
     /// Deploy what `compose build` has made.
     pub uses_prebuilt: bool,
     /// Make `--no_build` the default.
@@ -170,7 +172,9 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
 
             plan.broken.deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
             let changes = async {
-                let outcome = if rolls_back {
+                let outcome = if request.only_creates {
+                    Box::pin(rollout::create::run(&clients, &plan)).await?
+                } else if rolls_back {
                     rollout::run_strictly(&clients, &plan, rerun).await?
                 } else {
                     rollout::run(&clients, &plan, wait, rerun).await?
