@@ -9,7 +9,7 @@ use client::text::visible;
 use compose::stack::{Kind, Object, Stack};
 use model::networks::REPLICA_ADDRESSES;
 use model::overview::FieldChange;
-use model::replicas::replica_of;
+use model::replicas::is_per_replica;
 use model::secrets::copies::without_digest;
 use model::stack_inputs::StackInputs;
 use model::stacks::{Origin, StackSettings};
@@ -211,7 +211,7 @@ impl Plan {
                     lines.push(format!("+ {key}"));
                     // An import needs these names, which may contain a hash.
                     lines.extend(object.definition.volumes().iter().filter_map(|mount| {
-                        let name = mount.external_name().filter(|name| replica_of(name).is_some())?;
+                        let name = mount.external_name().filter(|name| is_per_replica(name, &object.id))?;
                         Some(format!("    anonymous volume /{name} at {}", mount.container_path.as_str()))
                     }));
                 }

@@ -122,7 +122,7 @@ pub fn plan(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Fi
     for volume in plan.stack.placement_sets.iter().flat_map(|set| &set.volumes) {
         if volume.external {
             plan.settings.volumes.remove(&volume.path);
-        } else {
+        } else if model::replicas::replica_of(&volume.path).is_none() {
             plan.settings.volumes.insert(volume.path.clone());
         }
     }
