@@ -110,10 +110,6 @@ const EQUIVALENTS: &[(&str, &str)] = &[
         "agents make no images; `tepui compose cp SERVICE:PATH PATH` fetches files for a Dockerfile",
     ),
     ("compose convert", "`tepui compose config`"),
-    (
-        "compose create",
-        "`tepui compose up -d` creates and starts services, `tepui compose pull` only fetches images",
-    ),
     ("compose export", "`tepui compose cp SERVICE:PATH PATH`, or `tepui volume export`"),
     ("compose pause", NO_PAUSE),
     ("compose publish", "tepui reads no projects from registries; `tepui compose push` pushes the images"),

@@ -3,6 +3,7 @@
 mod build;
 mod config;
 mod cp;
+mod create;
 mod delete;
 mod down;
 mod earlier_logs;
@@ -65,8 +66,8 @@ macro_rules! verbs {
 }
 
 const VERBS: &[Verb] = verbs![
-    up, down, ps, logs, exec, run, restart, stop, start, kill, delete, wait, cp, top, stats, port, pull,
-    build, push, scale, images, events, list, history, rollback
+    up, down, ps, logs, exec, run, restart, stop, start, create, kill, delete, wait, cp, top, stats, port,
+    pull, build, push, scale, images, events, list, history, rollback
 ];
 
 /// A flag without a value that only the command line sets.

@@ -70,7 +70,8 @@ fn an_old_version_never_runs_beside_its_migration() {
         deploy.wait();
     };
 
-    user.run("cd shop; tepui compose up -d");
+    assert_eq!(user.run("cd shop; tepui compose create >&2 && tepui compose ps -q"), "");
+    user.run("cd shop; tepui compose start && tepui diff");
     await_log("begin 1 end 1 start 1");
 
     open_gate("bad");
