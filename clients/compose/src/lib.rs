@@ -22,6 +22,7 @@ mod node;
 mod normalize;
 mod one_off;
 mod pasted;
+mod pre_start;
 mod problem;
 mod project;
 mod schema;

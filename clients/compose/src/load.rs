@@ -186,6 +186,9 @@ impl Loader<'_> {
         normalize::note_build_secrets(project, &mut self.source.report);
         if !self.source.report.is_incomplete {
             validate::validate(project, &mut self.source.report);
+            if !options.keeps_variables {
+                crate::pre_start::expand(project, &mut self.source.report);
+            }
         }
         crate::sharing::inherit_mounts(project);
     }

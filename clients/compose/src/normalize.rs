@@ -43,8 +43,9 @@ pub(crate) fn fill(
             if is_traefik(&service) {
                 add_env_files(&name, &mut service, "label_file", "labels", variables, source);
                 add_defaults(&mut service, &project.directory);
-                project.inactive_traefiks.insert(name.clone(), service);
+                project.inactive_traefiks.insert(name.clone(), service.clone());
             }
+            project.disabled.extend(crate::pre_start::steps(&name, &service).map(|(step, _)| step));
             project.disabled.insert(name);
         }
     }

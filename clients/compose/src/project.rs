@@ -23,6 +23,8 @@ pub struct Project {
     pub directory: PathBuf,
     /// The services without a profile or with an active one.
     pub services: Map,
+    /// Those of them that stand for a step of `pre_start`, each with the name of its service.
+    pub steps: BTreeMap<String, String>,
     /// The networks that these services use.
     pub networks: Map,
     /// The named volumes that they use.

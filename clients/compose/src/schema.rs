@@ -20,6 +20,8 @@ const UNUSED: &str = "Docker Compose doesn't use it either";
 const ONLY_WINDOWS: &str = "Docker uses it only on Windows";
 const ONLY_METADATA: &str = "it is only metadata";
 const NOT_FOR_JOBS: &str = "a note for a job";
+const RESTART_OF_JOBS: &str =
+    "a note for a scheduled service, and for a one-shot service that would restart after a success";
 const NO_SWAP: &str = "containers with a memory limit never swap";
 const NO_IPV6: &str = "networks have only IPv4";
 const NO_GPU_OPTIONS: &str = "the agent's CDI spec decides what comes with a GPU";
@@ -51,7 +53,7 @@ const SERVICE_KEYS: &[Row] = &[
     works("image domainname user working_dir stop_signal cpuset", Text),
     works("container_name", Text).remark("it is a DNS name; commands take the service's name"),
     works("hostname", Text).remark("a warning for Swarm's templates"),
-    works("restart", Text).remark(NOT_FOR_JOBS),
+    works("restart", Text).remark(RESTART_OF_JOBS),
     works("network_mode", Text)
         .remark("an error for `container:NAME`, unless a service has that `container_name`"),
     works("ipc pid", Text).remark("an error for another container's namespace"),
@@ -84,6 +86,7 @@ const SERVICE_KEYS: &[Row] = &[
     works("build", Before(short::build, &BUILD)),
     works("depends_on", Before(short::depends_on, &Named(&DEPENDENCY))),
     works("deploy", DEPLOY),
+    works("pre_start", List(&STEP)),
     works("devices", List(&Before(short_mounts::device, &DEVICE))),
     works("gpus", Unchecked(&List(&GPU_REQUEST))).remark("`all` gives one GPU, and a warning"),
     works("healthcheck", HEALTHCHECK).remark("a job has none"),
@@ -178,6 +181,15 @@ const DEPENDENCY: Shape = Record(&[
     works("required", Flag),
 ]);
 
+/// An item of `pre_start`.
+const STEP: Shape = Record(&[
+    works("command", COMMAND),
+    works("image user working_dir", Text),
+    works("environment", Before(short::environment, &Any)),
+    works("privileged", Flag),
+    error("per_replica", Flag).remark("Docker Compose refuses it too; a step runs once for all replicas"),
+]);
+
 const HEALTHCHECK: Shape = Record(&[
     works("test", Before(short::health_test, &TEXTS)),
     works("interval timeout start_period start_interval", Duration),
@@ -258,7 +270,7 @@ const UPDATE: Shape = Record(&[
 ]);
 
 const RESTART_POLICY: Shape = Record(&[
-    works("condition", Text).remark(NOT_FOR_JOBS),
+    works("condition", Text).remark(RESTART_OF_JOBS),
     works("delay window", Duration),
     works("max_attempts", Integer),
 ]);

@@ -85,7 +85,7 @@ pub(super) fn run(matches: &ArgMatches, options: &Options) -> CommandResult {
         keeps_variables: matches.get_flag("no_interpolate") || matches.get_flag("variables"),
         ..options.clone()
     };
-    let mut project = compose::load(&options).map_err(error_of).map_err(failed)?;
+    let mut project = compose::load(&options).map_err(error_of).map_err(failed)?.as_written();
     warn(&project.warnings);
     warn(&project.notes);
 

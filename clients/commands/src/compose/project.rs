@@ -166,6 +166,12 @@ impl Scope {
         Ok(Scope { affected: Some(affected), project: Some(project), ..self })
     }
 
+    /// Leaves out the steps of `pre_start`, whose containers Compose doesn't count among those of a project.
+    pub(super) fn without_steps(self) -> Scope {
+        let steps = Vec::from_iter(self.project.iter().flat_map(|project| project.steps.keys().cloned()));
+        self.without(&steps)
+    }
+
     /// Leaves out some services of the project.
     pub(super) fn without(mut self, services: &[String]) -> Scope {
         if !services.is_empty() {
@@ -275,6 +281,11 @@ impl Scope {
     /// The entries of a service's `depends_on`; none without the files.
     pub(super) fn depends_on(&self, service: &str) -> impl Iterator<Item = (&String, &Node)> {
         self.dependencies.get(service).into_iter().flatten()
+    }
+
+    /// The restart policy that the files give a one-shot service.
+    pub(super) fn retries(&self, service: &str) -> Option<compose::stack::Retries> {
+        compose::translate::retries(self.project.as_ref()?.services.get(service)?)
     }
 
     /// Whether the command is about this service.

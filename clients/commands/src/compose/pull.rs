@@ -169,6 +169,9 @@ fn wanted_images<'a>(
 ) -> BTreeMap<&'a str, Users> {
     let mut images = BTreeMap::<&str, Users>::new();
     for (name, service) in &project.services {
+        // A step of `pre_start` that has the image of its service follows that one's `build` and policy.
+        let owner = project.steps.get(name).and_then(|owner| project.services.get(owner));
+        let service = owner.filter(|owner| owner.get("image") == service.get("image")).unwrap_or(service);
         let is_skipped = skips_builds && service.get("build").is_some();
         if let Some(image) = service.text("image")
             && scope.has(name)

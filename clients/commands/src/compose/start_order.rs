@@ -217,7 +217,7 @@ impl Launcher<'_> {
         let scope = self.starts.scope;
         let job = self.starts.job(&name).with_context(|| format!("{name} is not deployed"))?;
         let (definition, service) = (Definition::of_job(job), scope.name_of(&name));
-        let retries = None;
+        let retries = scope.retries(&service);
         Box::pin(OneShot { definition: &definition, name: &service, retries }.run(self.clients, true))
             .await?;
 

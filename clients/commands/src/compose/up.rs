@@ -172,7 +172,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     let (end, watched) = match &request.decisive {
         Decisive::Service(service) => (End::FirstExit, Scope::load(vec![service.clone()], options)?),
         Decisive::All if awaits_failure => (End::FirstFailure, scope.clone()),
-        Decisive::All => (End::FirstExit, scope.clone()),
+        Decisive::All => (End::FirstExit, scope.clone().without_steps()),
         Decisive::Nobody => (End::LastExit, scope.clone()),
     };
 

@@ -65,13 +65,21 @@ fn image_name(node: &Node) -> Option<&str> {
     named_image(node).map(without_default_tag)
 }
 
-/// The service whose `build` makes this one's image: itself, another with the same `image`, or a [`twin`].
+/// The service whose `build` makes this one's image: itself, the one whose step it is, another with the same `image`,
+/// or a [`twin`].
 fn maker<'a>(context: &Context<'a>, name: &'a str, node: &'a Node) -> Option<(&'a str, &'a Node)> {
     if node.get("build").is_some() {
         return twin(context, name, node).or(Some((name, node)));
     }
+    let Project { services, steps, .. } = context.project;
+    if let Some((name, service)) = steps.get(name).and_then(|service| services.get_key_value(service))
+        && image_name(service) == image_name(node)
+    {
+        return maker(context, name, service);
+    }
+
     let image = image_name(node)?;
-    let mut services = context.project.services.iter().map(|(name, node)| (name.as_str(), node));
+    let mut services = services.iter().map(|(name, node)| (name.as_str(), node));
     let (name, node) =
         services.find(|&(_, other)| other.get("build").is_some() && image_name(other) == Some(image))?;
     maker(context, name, node)

@@ -281,6 +281,10 @@ impl<'a> Workload<'a> {
             set(key, value);
         }
 
+        if let Some(service) = self.service.context.project.steps.get(self.service.name) {
+            set(crate::stack::STEP_LABEL, service);
+        }
+
         // Marathon and Chronos would set HOST and PORT to the agent's, which many servers bind to.
         set(PORT_VARIABLES_LABEL, "false");
         set(LABEL, &self.service.context.stack);

@@ -3,6 +3,7 @@
 use super::deploy::is_for_swarm;
 use super::keys::has_template;
 use super::service::{Context, Service, quoted, scalar, texts};
+use super::{lifecycle, schedule};
 use crate::Node;
 use crate::stack::Hazard;
 
@@ -82,10 +83,14 @@ fn check_deploy(service: &Service<'_>) {
 fn check_job(service: &Service<'_>) {
     let node = service.node;
     let note = |value: &Node, key: &str| service.note(value, &format!("{key} has no effect for a job"));
-    if let Some(policy) = node.find(&["deploy", "restart_policy", "condition"]).or(node.get("restart"))
-        && !matches!(scalar(policy).trim().to_ascii_lowercase().as_str(), "no" | "none" | "false")
+    if let (Some(policy), condition) = lifecycle::written_condition(node)
+        && lifecycle::retries(node).is_some()
     {
-        note(policy, "a restart policy");
+        if schedule::is_scheduled(node) {
+            note(policy, "a restart policy");
+        } else if !condition.starts_with("on-failure") {
+            service.note(policy, "a one-shot service is restarted only after a failure");
+        }
     }
     for (_, attachment) in node.map("networks") {
         if let Some(alias) = attachment.list("aliases").first() {

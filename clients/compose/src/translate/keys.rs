@@ -14,7 +14,7 @@ pub(super) fn check(service: &Service<'_>) {
     let node = service.node;
     let context = service.context;
     let has_image = node.text("image").is_some_and(|image| !image.is_empty());
-    if !has_image && node.get("build").is_none() {
+    if !has_image && node.get("build").is_none() && !context.project.steps.contains_key(service.name) {
         service.refuse(node, "it needs image or build");
     }
 

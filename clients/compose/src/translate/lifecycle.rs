@@ -16,6 +16,7 @@ use super::deploy::is_for_swarm;
 use super::health::seconds;
 use super::service::{Service, quoted};
 use crate::Node;
+use crate::stack::Retries;
 
 /// Adds the labels to an app that has its ports and its health check. `must_stop_first`: an instance stops before its replacement starts, however many there are.
 pub(super) fn add_to(app: &mut AppDefinition, service: &Service<'_>, must_stop_first: bool) {
@@ -118,8 +119,7 @@ fn health_retries(service: &Service<'_>) -> Option<String> {
 /// is deployed without it and has no policy in the file.
 fn restart(service: &Service<'_>) -> Option<String> {
     let policy = service.node.find(&["deploy", "restart_policy"]);
-    let policy_node = policy.and_then(|policy| policy.get("condition")).or(service.node.get("restart"));
-    let text = policy_node.map(super::service::scalar).unwrap_or_default().trim().to_ascii_lowercase();
+    let (policy_node, text) = written_condition(service.node);
     let (name, attempts) = text.split_once(':').unwrap_or((&text, "0"));
     let has_always_restarted =
         || service.deployed().is_some_and(|app| app.app().is_some() && app.label(RESTART_LABEL).is_none());
@@ -139,22 +139,50 @@ fn restart(service: &Service<'_>) -> Option<String> {
         }
     };
 
-    let max_attempts =
-        policy.and_then(|policy| policy.get("max_attempts")?.as_i64()).or(attempts.map(i64::from));
-    match max_attempts {
-        Some(max_attempts) if max_attempts > 0 => Some(format!("{condition}:{max_attempts}")),
-        _ => Some(condition.to_owned()),
+    match max_attempts(service.node) {
+        Some(max_attempts) => Some(format!("{condition}:{max_attempts}")),
+        None => Some(condition.to_owned()),
     }
+}
+
+/// The condition of a service's restart policy, and its text in lower case, such as `on-failure:3`.
+pub(super) fn written_condition(service: &Node) -> (Option<&Node>, String) {
+    let condition = service.find(&["deploy", "restart_policy", "condition"]).or(service.get("restart"));
+    (condition, condition.map(super::service::scalar).unwrap_or_default().trim().to_ascii_lowercase())
+}
+
+/// Docker: 0 means no limit.
+fn max_attempts(service: &Node) -> Option<i64> {
+    let (_, text) = written_condition(service);
+    let in_condition = text.split_once(':').and_then(|(_, attempts)| attempts.trim().parse().ok());
+    let in_policy = service.find(&["deploy", "restart_policy", "max_attempts"]).and_then(Node::as_i64);
+    in_policy.or(in_condition).filter(|attempts| *attempts > 0)
+}
+
+/// How a service is repeated after a failure if it is a one-shot service; `None` if it isn't.
+pub fn retries(service: &Node) -> Option<Retries> {
+    let policy = service.find(&["deploy", "restart_policy"]);
+    let restarts = match written_condition(service).1.as_str() {
+        "" => policy.is_some(),
+        "no" | "none" | "false" => false,
+        _ => true,
+    };
+    restarts.then(|| Retries {
+        limit: max_attempts(service).map(|attempts| u32::try_from(attempts).unwrap_or(u32::MAX)),
+        delay: policy.and_then(|policy| policy.get("delay")?.duration()).filter(|delay| !delay.is_zero()),
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use api::definition::Definition;
     use model::image_pull::{ImageHealthcheck, ImageInfo};
 
     use super::*;
     use crate::translate::Options;
-    use crate::translate::tests::{Shop, web};
+    use crate::translate::tests::{Shop, stack, web};
 
     fn translate(keys: &str, image: Option<ImageInfo>, deployed: Option<Definition>) -> Definition {
         let options = Options {
@@ -210,6 +238,37 @@ mod tests {
             assert_eq!(
                 has_label(&translate("init: true", None, Some(deployed.clone()))),
                 has_label(&deployed)
+            );
+        }
+    }
+
+    #[test]
+    fn a_migration_is_retried_only_under_a_restart_policy() {
+        let retries =
+            |limit, seconds: Option<u64>| Some(Retries { limit, delay: seconds.map(Duration::from_secs) });
+        let translate = |keys: &str| {
+            let web = "web: {image: app, depends_on: {migrate: {condition: service_completed_successfully}}}";
+            stack(&format!("services: {{{web}, migrate: {{image: app, {keys}}}}}"))
+        };
+
+        for (keys, expected) in [
+            ("", None),
+            ("restart: 'no'", None),
+            ("restart: always, deploy: {restart_policy: {condition: none}}", None),
+            ("restart: on-failure", retries(None, None)),
+            ("restart: unless-stopped", retries(None, None)),
+            ("restart: 'on-failure:3'", retries(Some(3), None)),
+            (
+                "deploy: {restart_policy: {condition: on-failure, max_attempts: 2, delay: 5s}}",
+                retries(Some(2), Some(5)),
+            ),
+        ] {
+            let stack = translate(keys);
+            assert_eq!(stack.retries.get("shop-migrate").copied(), expected, "{keys}");
+            assert_eq!(
+                stack.objects[0].definition,
+                translate("").objects[0].definition,
+                "it would run again"
             );
         }
     }

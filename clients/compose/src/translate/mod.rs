@@ -63,6 +63,7 @@ use crate::{Problem, Problems, Project};
 
 use definition::Workload;
 pub use in_place::InPlace;
+pub use lifecycle::retries;
 use mount_sources::Sources;
 pub use mount_sources::{MountFacts, paths_to_locate};
 use mounts::Storage;
@@ -177,6 +178,11 @@ fn assemble(context: &Context<'_>, is_literal: bool) -> Stack {
             stack.start_periods.insert(id.clone(), seconds);
         }
         stack.needs.insert(id.clone(), order::needs(service, &services));
+        if service.is_job
+            && let Some(retries) = retries(service.node)
+        {
+            stack.retries.insert(id.clone(), retries);
+        }
 
         stack.objects.push(Object {
             kind,

@@ -34,12 +34,21 @@ impl Resources {
     pub fn read(service: &Service<'_>) -> Resources {
         check_memory_limit(service);
 
-        let node = service.node;
+        // Docker gives a step of `pre_start` no limits. It has those of its service in place of a default.
+        let options = service.context.options;
+        let has_default = options.limits_are_requests || options.default_memory_limit.is_some();
+        let unlimited = Node::default();
+        let node = if service.context.project.steps.contains_key(service.name) && !has_default {
+            &unlimited
+        } else {
+            service.node
+        };
+
         let size = |path: &[&str]| node.find(path).and_then(megabytes).filter(|size| *size > 0.0);
         let cpus = amount(service, reserved_cpus(node), cpu_limit(node), default_cpus(service));
         let reserved =
             size(&["deploy", "resources", "reservations", "memory"]).or(size(&["mem_reservation"]));
-        let default_limit = service.context.options.default_memory_limit;
+        let default_limit = options.default_memory_limit;
         let limit = size(&["deploy", "resources", "limits", "memory"])
             .or(size(&["mem_limit"]))
             .or(default_limit.map(|limit| limit.max(reserved.unwrap_or_default())));
@@ -175,8 +184,11 @@ fn count_gpus(service: &Service<'_>, request: &Node) -> i64 {
 
 /// One remark about all services without a memory limit, with their indexes.
 pub(super) fn note(context: &Context<'_>, workloads: &[Workload<'_>]) -> Option<(Problem, Vec<usize>)> {
+    let is_unlimited = |workload: &Workload<'_>| {
+        workload.resources.mem.limit.is_none() && !context.project.steps.contains_key(workload.service.name)
+    };
     let unlimited: Vec<usize> =
-        (0..workloads.len()).filter(|index| workloads[*index].resources.mem.limit.is_none()).collect();
+        (0..workloads.len()).filter(|index| is_unlimited(&workloads[*index])).collect();
     let services: Vec<&Service<'_>> = unlimited.iter().map(|index| workloads[*index].service).collect();
     let names = crate::first_few(services.iter().map(|service| service.name), MAX_NAMED);
     let effect = if context.options.limits_are_requests {

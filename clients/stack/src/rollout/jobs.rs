@@ -182,17 +182,6 @@ fn retry_delay(
     (is_allowed && run.outcome == "failed").then(|| delay.unwrap_or_else(|| delays.nth(retry_count)))
 }
 
-/// Runs a job and waits for its success.
-pub async fn run_once(
-    chronos: &Chronos,
-    job: &JobName,
-    name: &str,
-    joins_active: bool,
-) -> anyhow::Result<()> {
-    let run = attempt(chronos, job, name, joins_active).await?;
-    conclude(chronos, job, name, &run).await
-}
-
 /// Runs a job, and waits for its end. A run that is queued already counts instead, and with `joins_active` also one
 /// that has started. Messages call it `name`.
 async fn attempt(

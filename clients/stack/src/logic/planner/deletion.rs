@@ -100,8 +100,15 @@ pub fn plan(facts: &Facts, source: &Source, request: Request<'_>) -> Step<Deleti
             selected.contains(&key.id)
         }
     };
+    // The steps of `pre_start` go with their service.
+    let is_step_of_selected = |key: &Key| {
+        snapshot.objects[key].definition.label(compose::stack::STEP_LABEL).is_some_and(|service| {
+            let [app, job] = compose::translate::ids(&stack.name, service);
+            is_selected(&Key::new(Kind::App, &app)) || is_selected(&Key::new(Kind::Job, &job))
+        })
+    };
     let (keys, kept_keys): (Vec<Key>, Vec<Key>) =
-        snapshot.owned_by(&stack.name).cloned().partition(is_selected);
+        snapshot.owned_by(&stack.name).cloned().partition(|key| is_selected(key) || is_step_of_selected(key));
 
     for key in kept_keys.iter().filter(|key| is_whole && !snapshot.objects[*key].is_stopped()) {
         let why = if disabled.contains(key) { "its profile isn't active" } else { "it isn't in the files" };

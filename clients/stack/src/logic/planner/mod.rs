@@ -10,6 +10,7 @@ pub mod job_order;
 #[cfg(test)]
 mod loss_tests;
 pub mod losses;
+mod one_shot;
 pub mod options;
 pub mod plan;
 pub mod prepare;

@@ -24,6 +24,7 @@ use super::facts::{Facts, Halt, Question, Step};
 use super::findings::Findings;
 use super::hazards;
 use super::losses;
+use super::one_shot;
 use super::options::Options;
 use super::plan::{self, Plan};
 use super::removal::{Removal, Selection, Stop};
@@ -327,6 +328,13 @@ fn draft(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Findi
             options,
             &mut findings,
         )?;
+    }
+    if let Some(project) = source.project() {
+        one_shot::plan_steps(&mut plan, project, snapshot, options);
+        // A job that isn't updated may differ from its planned definition.
+        if !options.selection.no_recreate {
+            one_shot::repeat_for_other_data(&mut plan, facts)?;
+        }
     }
     if let Some(claim) = assignment.claim {
         claim.add_to(&mut plan);

@@ -64,10 +64,12 @@ impl ServiceSelection {
         let mut selected = BTreeSet::new();
         while let Some(name) = unvisited.pop() {
             if selected.insert(name)
-                && !self.no_deps
                 && let Some(node) = project.services.get(name)
             {
-                unvisited.extend(node.map("depends_on").map(|(name, _)| name));
+                // The steps of `pre_start` are part of their service.
+                let is_step = |other: &str| project.steps.get(other).is_some_and(|service| service == name);
+                let dependencies = node.map("depends_on").map(|(other, _)| other);
+                unvisited.extend(dependencies.filter(|other| !self.no_deps || is_step(other)));
             }
         }
         Ok(selected)
