@@ -125,6 +125,7 @@ pages! {
     app_lifecycle: "integration/transcripts/app-lifecycle.md",
     paths_in_a_team: "integration/transcripts/paths-in-a-team.md",
     missing_inputs: "integration/transcripts/missing-inputs.md",
+    one_shot_services: "integration/transcripts/one-shot-services.md",
     run_options: "integration/transcripts/run-options.md",
     image_store: "integration/transcripts/image-store.md",
     error_messages: "integration/transcripts/error-messages.md",
