@@ -26,10 +26,7 @@ pub(super) fn describe(command: Command) -> Command {
     let path = |name: &'static str| Arg::new(name).required(true).value_parser(value_parser!(OsString));
     command
         .about("Copy files and directories to or from a running service")
-        .after_help(
-            "Without --index, files go to all replicas, and come from the one that `exec` uses.\n\n\
-             Example: tepui compose cp db:/tmp/dump.sql .",
-        )
+        .after_help("Without --index, files go to all replicas, and come from the one that `exec` uses.")
         .arg(index_argument())
         .arg(switch("archive", "Keep the owners of files that go to a service that runs as root").short('a'))
         .args(redundant(["all"]))

@@ -28,10 +28,7 @@ pub(super) fn describe(command: Command) -> Command {
     let signal = Arg::new("signal").long("signal").short('s').value_name("SIGNAL").default_value("KILL");
     command
         .about("Kill services, or send them a signal")
-        .after_help(
-            "After KILL or TERM, a service stays stopped until `tepui compose start` or `up`.\n\n\
-             Example: tepui compose kill -s HUP proxy",
-        )
+        .after_help("After KILL or TERM, a service stays stopped until `tepui compose start` or `up`.")
         .arg(switch(
             "remove_orphans",
             "Also kill services that are in an inactive profile, or not in the files",

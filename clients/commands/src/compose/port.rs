@@ -21,9 +21,7 @@ pub(super) fn describe(command: Command) -> Command {
     let port = Arg::new("private_port").required(true).value_parser(value_parser!(u16));
     command
         .about("Print the address at which a port of a service is published")
-        .after_help(
-            "`tepui compose ps` shows the host of each replica.\n\nExample: tepui compose port web 80",
-        )
+        .after_help("`tepui compose ps` shows the host of each replica.")
         .arg(protocol.value_name("PROTOCOL").help("Protocol of the port"))
         .arg(index_argument())
         .arg(Arg::new("service").required(true).value_name("SERVICE").help("Name of the service"))

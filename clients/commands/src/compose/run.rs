@@ -44,7 +44,7 @@ pub(super) fn describe(command: Command) -> Command {
         .about("Run a command once in a new container of a service, and exit with its code")
         .after_help(
             "The container has the service's image, environment, mounts and network, by default no ports, and is always \
-             removed. Dependencies that don't run are started first.\n\nExample: tepui compose run web ./manage.py migrate",
+             removed. Dependencies that don't run are started first.",
         )
         .mut_arg("prune", |prune| prune.hide(true))
         .args([
