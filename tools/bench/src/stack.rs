@@ -38,14 +38,14 @@ const STEPS: [Step; 4] = [
         name: "up -d",
         arguments: &["up", "-d"],
         edit: "1",
-        limits: Some(Limits { aim: 0.15, bound: 0.3 }),
+        limits: Some(Limits { aim: 0.12, bound: 0.3 }),
     },
     Step { name: "up -d, unchanged", arguments: &["up", "-d"], edit: "1", limits: None },
     Step {
         name: "up -d, one edited",
         arguments: &["up", "-d"],
         edit: "2",
-        limits: Some(Limits { aim: 0.27, bound: 0.5 }),
+        limits: Some(Limits { aim: 0.25, bound: 0.5 }),
     },
     Step { name: "down", arguments: &["down"], edit: "2", limits: Some(Limits { aim: 0.15, bound: 0.35 }) },
 ];
