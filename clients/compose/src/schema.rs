@@ -115,7 +115,6 @@ const SERVICE_KEYS: &[Row] = &[
     warning("oom_kill_disable", Flag),
     warning("device_cgroup_rules external_links", TEXTS),
     warning("blkio_config cpu_rt_period cpu_rt_runtime models storage_opt", Any),
-    warning("pre_start post_start pre_stop", Any).remark("hooks are not run"),
     error("use_api_socket", Flag).remark("agents run no Docker daemon"),
     error("provider", Any).remark("run the service from an image"),
 ];
