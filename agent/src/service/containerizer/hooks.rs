@@ -55,10 +55,33 @@ pub(super) fn confine(spec: &mut ContainerSpec, confinement: &Confinement) -> Re
 
 #[cfg(test)]
 mod tests {
-    use runtime::ContainerId;
+    use std::sync::Arc;
 
+    use runtime::ContainerId;
+    use security::access::Acls;
+
+    use super::super::policy;
     use super::super::spec::tests::defaults;
     use super::*;
+
+    #[test]
+    fn a_hook_gets_no_user_or_privilege_that_the_workload_may_not_have() {
+        let json = r#"{"permissive": false, "run_tasks": [{"principals": {"type": "ANY"}, "users": {"values": ["web"]}}]}"#;
+        let acls = Arc::new(Acls::parse(json).unwrap().0);
+        let confinement = Confinement::new(Arc::default(), [acls], &[], None);
+        let confined = |user: &str, privileged| {
+            let mut spec = ContainerSpec::new(ContainerId::new("c").unwrap(), Vec::new());
+            spec.user = Some("web".into());
+            spec.pre_stop =
+                vec![JoinRequest { user: Some(user.into()), privileged, ..JoinRequest::default() }];
+            policy::confine(&mut spec, &confinement).map(|()| spec.pre_stop.remove(0).forbidden_users)
+        };
+
+        assert_eq!(confined("web", false), Ok(vec![0]), "the image may give that name to root");
+        assert!(confined("0", false).unwrap_err().contains("as user 'root'"));
+        assert!(confined("db", false).unwrap_err().contains("as user 'db'"));
+        assert!(confined("web", true).unwrap_err().contains("a privileged hook"));
+    }
 
     #[test]
     fn each_hook_gets_its_variables_and_the_command_none() {
