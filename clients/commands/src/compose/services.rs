@@ -29,6 +29,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::project::Scope;
 use super::start_order::{Launch, Launched, Starts, is_created};
+use crate::stack::hooked_tasks::HookedTasks;
 use crate::stack::{ServerFlags, edited_files, interaction};
 
 model::flags! {
@@ -149,7 +150,7 @@ pub(super) async fn change(
 ) -> anyhow::Result<ExitCode> {
     scope.check_origin(&clients.master).await?;
     let lease = Lease::new(&clients.master, &scope.stack)?;
-    let mut hooked = crate::stack::hooked_tasks::HookedTasks::default();
+    let mut hooked = HookedTasks::default();
     let work = async {
         lease.acquire(force_unlock).await?;
         // The command that held the lease may have created the stack.
@@ -172,12 +173,8 @@ pub(super) async fn change(
             scope.refuse_stand_in(&services.names(scope))?;
         }
 
-        hooked = crate::stack::hooked_tasks::HookedTasks::read(
-            &clients.master,
-            &scope.stack,
-            &Vec::from_iter(services.definitions()),
-        )
-        .await?;
+        hooked =
+            HookedTasks::read(&clients.master, &scope.stack, &Vec::from_iter(services.definitions())).await?;
         match kind {
             Change::Stop | Change::End => stop(clients, scope, &services).await?,
             Change::Kill(signal) => super::kill::stop(clients, scope, &services, signal).await?,

@@ -11,6 +11,7 @@ use client::{Master, Task, has_label};
 use command_line::print::visible;
 use compose::stack::LABEL;
 use model::docker::{HookKind, PRE_STOP_FAILURE_LABEL};
+use stack::logic::health::post_start::has_hook;
 
 /// The ids of the tasks that run before a command; none if no service has a `pre_stop` hook.
 #[derive(Default)]
@@ -22,8 +23,7 @@ impl HookedTasks {
         stack: &str,
         services: &[Definition],
     ) -> anyhow::Result<HookedTasks> {
-        let mut parameters = services.iter().flat_map(Definition::parameters);
-        if !parameters.any(|parameter| parameter.key.as_str() == HookKind::PreStop.parameter()) {
+        if !services.iter().any(|service| has_hook(service, HookKind::PreStop)) {
             return Ok(HookedTasks::default());
         }
 

@@ -2,7 +2,7 @@
 
 pub mod broken;
 pub mod outages;
-mod post_start;
+pub mod post_start;
 pub mod requests;
 pub mod status;
 pub mod target;

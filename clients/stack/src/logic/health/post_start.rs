@@ -3,10 +3,16 @@
 //! Docker Compose: a service has started once its hooks have ended. If one fails, so does the command that has started the
 //! container, but the container runs on, and the next command accepts it.
 
+use api::definition::Definition;
 use client::{App, Instance};
-use model::docker::PostStart;
+use model::docker::{HookKind, PostStart};
 
 use super::target::WaitState;
+
+/// Whether a service has any hook of this kind.
+pub fn has_hook(service: &Definition, kind: HookKind) -> bool {
+    service.parameters().iter().any(|parameter| parameter.key.as_str() == kind.parameter())
+}
 
 fn states(app: &App) -> impl Iterator<Item = (&Instance, &PostStart)> {
     app.new_instances().filter_map(|task| Some((task, app.progress.post_start.get(&task.id)?)))
@@ -22,10 +28,7 @@ pub(super) fn wait_state(app: &App, sent: Option<&str>) -> Option<WaitState> {
         if let PostStart::Failed(why) = state
             && sent.is_some_and(|sent| task.staged_at.as_str() >= sent)
         {
-            return Some(WaitState::Failed(format!(
-                "it runs, but its {why}; see `tepui app logs {}`",
-                app.id
-            )));
+            return Some(WaitState::Failed(format!("it runs, but its {why}")));
         }
     }
     is_running(app).then_some(WaitState::Pending)
@@ -46,7 +49,7 @@ mod tests {
         assert_eq!(wait_state(&app, None), Some(WaitState::Pending));
 
         app.progress.post_start.insert("a".into(), PostStart::Failed("hook has failed".into()));
-        let why = "it runs, but its hook has failed; see `tepui app logs /shop/db`";
+        let why = "it runs, but its hook has failed";
         assert_eq!(wait_state(&app, Some("1")), Some(WaitState::Failed(why.into())));
         assert_eq!([wait_state(&app, Some("3")), wait_state(&app, None)], [None, None]);
     }

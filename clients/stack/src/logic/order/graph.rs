@@ -7,9 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::definition::Definition;
 use client::App;
 use compose::stack::{Condition, Kind, Need, Object};
+use model::docker::HookKind;
 
 use super::{Service, Work};
 use crate::logic::health::broken::{blockers, needs_dependencies};
+use crate::logic::health::post_start::has_hook;
 use crate::logic::health::target::Wait;
 use crate::logic::health::verdict::{Demand, Evidence, Verdict, judge};
 use crate::logic::planner::plan::{Action, Plan};
@@ -51,7 +53,11 @@ impl Graph {
                 if is_skipped { Work::Nothing } else { graph.choose_work(object, action, app, reruns) };
             let needs = plan.stack.needs.get(id).cloned().unwrap_or_default();
             let is_excused = plan.broken.excused.contains(id);
-            graph.services.insert(id.clone(), Service { work, needs, is_excused, ..Service::default() });
+            let has_post_start = has_hook(&object.definition, HookKind::PostStart);
+            graph.services.insert(
+                id.clone(),
+                Service { work, needs, is_excused, has_post_start, ..Service::default() },
+            );
         }
 
         mark_optional(&mut graph.services);

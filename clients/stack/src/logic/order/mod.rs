@@ -52,6 +52,8 @@ pub struct Service {
     pub is_optional: bool,
     /// Whether its failure doesn't abort the command.
     pub is_excused: bool,
+    /// Whether it has `post_start` hooks, whose failure leaves it running.
+    pub has_post_start: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -391,9 +393,11 @@ impl Order {
     }
 
     fn is_ready(&self, node: &Node, sent: &BTreeSet<usize>) -> bool {
-        // Marathon would wait for ever for an optional need, and can't bring an old version back.
+        // Marathon would wait for ever for an optional need, and can't bring an old version back, and goes on after a
+        // failed hook.
         let is_left_to_marathon = |link: &Link| {
             link.is_required
+                && !self.nodes[link.node].service.has_post_start
                 && node.old == Old::Serving
                 && sent.contains(&link.node)
                 && [node, &self.nodes[link.node]].iter().all(|app| app.service.work == Work::Deploy)

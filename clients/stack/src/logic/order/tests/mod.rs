@@ -126,6 +126,16 @@ fn writer() -> Value {
 }
 
 #[test]
+fn dependents_are_sent_only_after_post_start() {
+    let mut db = workload("/shop/db", &[]);
+    db["container"]["docker"] =
+        json!({"parameters": [{"key": "post-start", "value": r#"{"command": ["a"]}"#}]});
+    let plan = plan(&[db, workload("/shop/web", &[])], &["/shop/web started /shop/db"], &[]);
+
+    assert_eq!(trace(&plan, &[], &[]), ["send /shop/db", "send /shop/web"]);
+}
+
+#[test]
 fn apps_without_jobs_go_out_in_one_request() {
     let apps = ["/shop/db", "/shop/proxy", "/shop/web"].map(|id| workload(id, &[]));
     let plan = plan(&apps, &["/shop/web ready /shop/db", "/shop/proxy started /shop/web"], &[]);
