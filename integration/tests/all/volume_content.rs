@@ -106,10 +106,13 @@ volumes: {seen: }",
     assert_contains(&apply(), &["gets 1 file (b), without a restart"]);
     assert_eq!(shop.compose("exec -T db cat /run/started /seen/last /dumps/b"), "a\nb\nsecond");
     assert_eq!(apply(), "shop: up to date\n");
+    let warnings = || shop.run(&["compose", "-f", "shop/compose.yaml", "exec"], "-T db true").stderr;
+    assert_eq!(warnings(), "");
 
     shop.write("dumps/large", &"x".repeat(1 << 20));
     apply();
     assert_eq!(shop.compose("exec -T db stat -c %s /run/started /dumps/large"), "0\n1048576\n");
+    assert_eq!(warnings(), "");
 
     shop.run(&["rollback", "-p", "shop"], "");
     assert_eq!(shop.compose("exec -T db ls /dumps"), "a\nb\n");
@@ -117,6 +120,8 @@ volumes: {seen: }",
     shop.compose("exec -T db touch /run/started");
     shop.write("dumps/a", "edited");
     shop.write("dumps/c", "third");
+    fs::remove_file(shop.dev.env.dir().join("shop/dumps/large")).or_fail("large");
+    assert_contains(&warnings(), &["/dumps/a, /dumps/c"]);
     apply();
     assert_eq!(shop.compose("exec -T db ls /run"), "");
 }

@@ -1,7 +1,8 @@
 //! Warns if a container has other copies of mounted files than the project. On Docker it would see an edit at once, so
 //! a reload would succeed here and change nothing.
 //!
-//! The comparison is with the task, not with its definition. It costs two requests, and never fails a command.
+//! The comparison is with the task, not with its definition. Only a writable directory can have got new files since the
+//! launch, which the last release tells. It costs two or three requests, and never fails a command.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -16,6 +17,8 @@ use compose::{Node, Project};
 use model::named_volumes::SUBPATH_OPTION;
 use model::project_files::{SINGLE_FILE, SOURCE_PREFIX};
 use model::secrets::copies::without_digest;
+use model::stacks::StackRecord;
+use stack::logic::release::Release;
 use stack::progress::warn;
 use stack::read::secrets;
 use stack::with_timeout;
@@ -110,64 +113,111 @@ fn differences(running: &Copies, local: &Copies, directories: &[&str]) -> BTreeS
     running.keys().chain(local.keys()).filter(differs).cloned().collect()
 }
 
-/// Whether a task has another image of a large directory than its files would give. Blocks.
-fn is_outdated(directory: &LargeDirectory, task: &Task) -> bool {
-    let mut mounts = task.container.volumes.iter();
-    let mount = mounts.find(|volume| {
-        volume.container_path.trim_start_matches(SOURCE_PREFIX) == directory.target
-            && packed_repository(&volume.image.docker.name).is_some()
-    });
-    let Some(mount) = mount else { return false };
-    let started = task.statuses.first().and_then(|status| status.timestamp).unwrap_or(f64::INFINITY);
-    pack::has_changed(directory, &mount.image.docker.name, started).unwrap_or(false)
+/// A version of a service's project files.
+struct Version<'a> {
+    copies: Copies,
+    subpaths: Subpaths<'a>,
+    /// The images of large directories, by their mount points.
+    images: BTreeMap<&'a str, &'a str>,
+    /// When it was deployed, in seconds of Unix time.
+    since: f64,
 }
 
-/// The paths in a task of a service that differ from the project.
-fn outdated_paths(project: &Project, stack: &Stack, service: &str, task: &Task) -> BTreeSet<String> {
+/// Takes the mount points and images of volumes.
+fn packed_images<'a>(volumes: impl Iterator<Item = (&'a str, &'a str)>) -> BTreeMap<&'a str, &'a str> {
+    let packed = volumes.filter(|(_, image)| packed_repository(image).is_some());
+    packed.map(|(path, image)| (path.trim_start_matches(SOURCE_PREFIX), image)).collect()
+}
+
+impl<'a> Version<'a> {
+    fn in_task(task: &'a Task) -> Version<'a> {
+        let volumes = task.container.volumes.iter();
+        let images =
+            volumes.map(|volume| (volume.container_path.as_str(), volume.image.docker.name.as_str()));
+        let since = task.statuses.first().and_then(|status| status.timestamp).unwrap_or(f64::INFINITY);
+        Version { copies: copies_in(task), subpaths: subpaths_in(task), images: packed_images(images), since }
+    }
+
+    fn in_definition(definition: &'a Definition, since: f64) -> Version<'a> {
+        let subpaths = subpaths_of(definition);
+        let files = definition.secret_files().into_iter().map(|(path, file)| (path, file.source));
+        let volumes = definition.volumes().iter();
+        let images = volumes.map(|volume| (volume.container_path.as_str(), volume.image.as_str()));
+        Version { copies: copies(files, &subpaths), subpaths, images: packed_images(images), since }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.copies.is_empty() && self.images.is_empty()
+    }
+
+    /// Whether it has another image of a large directory than its files would give. Blocks.
+    fn is_outdated(&self, directory: &LargeDirectory) -> bool {
+        let image = self.images.get(directory.target.as_str());
+        image.is_some_and(|image| pack::has_changed(directory, image, self.since).unwrap_or(false))
+    }
+}
+
+/// The paths in a version of a service that differ from the project.
+fn outdated_paths(
+    project: &Project,
+    stack: &Stack,
+    service: &str,
+    version: &Version<'_>,
+) -> BTreeSet<String> {
     let service_ids = ids(&stack.name, service);
     let object = stack.objects.iter().find(|object| service_ids.contains(&object.id));
     let (Some(object), Some(node)) = (object, project.services.get(service)) else { return BTreeSet::new() };
-    let subpaths = subpaths_of(&object.definition);
-    let files = object.definition.secret_files().into_iter();
-    let local = copies(files.map(|(path, file)| (path, file.source)), &subpaths);
+    let local = Version::in_definition(&object.definition, 0.0);
     let directories: Vec<&str> =
         node.list("volumes").iter().filter_map(|mount| mount.text("target")).collect();
-    let mut paths = differences(&copies_in(task), &local, &directories);
+    let mut paths = differences(&version.copies, &local.copies, &directories);
     paths.retain(|path| !is_generated(project, node, path));
     // A deployed mount may keep another place than a new one would get, and then the same files give another image.
-    if subpaths != subpaths_in(task) {
+    if local.subpaths != version.subpaths {
         return paths;
     }
     for directory in &stack.large_directories {
-        if directory.service == service && is_outdated(directory, task) {
+        if directory.service == service && version.is_outdated(directory) {
             paths.insert(directory.target.clone());
         }
     }
     paths
 }
 
-fn has_project_files(task: &Task) -> bool {
-    let mut images = task.container.volumes.iter().map(|volume| &volume.image.docker.name);
-    !copies_in(task).is_empty() || images.any(|image| packed_repository(image).is_some())
+/// The definition of a service's app in the stack's last release, with its time; nothing if that can't be read.
+async fn fetch_released(master: &Master, record: &StackRecord, service: &str) -> Option<(Definition, f64)> {
+    let last = record.releases.first()?;
+    let request = with_timeout(Some(REQUEST_TIMEOUT), async {
+        master.release(&record.name, last.number).await?.as_ref().map(Release::parse).transpose()
+    });
+    let [app, _] = ids(&record.name, service);
+    let release = decoration(request.await)??;
+    Some((release.objects.iter().find(|object| object.id == app)?.typed(), last.time))
 }
 
-/// What the stack's record tells about the places of its mounts; nothing if it can't be read.
-async fn fetch_mount_facts(master: &Master, stack: &str) -> MountFacts {
+/// Whether a path is in a mount of a volume.
+fn is_in_volume(definition: &Definition, path: &str) -> bool {
+    let mut mounts = definition.volumes().iter().filter(|volume| volume.external_name().is_some());
+    mounts.any(|volume| Path::new(path).starts_with(volume.container_path.as_str()))
+}
+
+/// The stack's record; an empty one if it can't be read.
+async fn fetch_record(master: &Master, stack: &str) -> StackRecord {
     let request = with_timeout(Some(REQUEST_TIMEOUT), async { Ok(master.find_stacks(stack).await?) });
-    let mut records = decoration(request.await).unwrap_or_default();
-    let settings = records.pop().unwrap_or_default().settings;
-    MountFacts { recorded: settings.mounts, volumes: settings.volumes, ..MountFacts::default() }
+    decoration(request.await).unwrap_or_default().pop().unwrap_or_default()
 }
 
 /// Warns about each service whose task has outdated files. `tasks` has one for each service, by its name.
 pub(crate) async fn warn_about(master: &Master, project: &Project, mut tasks: BTreeMap<String, &Task>) {
-    tasks.retain(|_, task| has_project_files(task));
+    tasks.retain(|_, task| !Version::in_task(task).is_empty());
     if tasks.is_empty() {
         return;
     }
 
     let build = BuildOptions { has_cluster_registry: true, ..BuildOptions::default() };
-    let mounts = fetch_mount_facts(master, &stack_name(&project.name)).await;
+    let record = fetch_record(master, &stack_name(&project.name)).await;
+    let settings = record.settings.clone();
+    let mounts = MountFacts { recorded: settings.mounts, volumes: settings.volumes, ..MountFacts::default() };
     let options = translate::Options { build, mounts, ..translate::Options::default() };
     let mut stack = translate::draft(project, &options);
     // Without digests, as for a user who may not change secrets, only large directories are compared.
@@ -180,7 +230,14 @@ pub(crate) async fn warn_about(master: &Master, project: &Project, mut tasks: BT
     }
 
     for (service, task) in tasks {
-        let paths = outdated_paths(project, &stack, &service, task);
+        let mut paths = outdated_paths(project, &stack, &service, &Version::in_task(task));
+        if !paths.is_empty()
+            && let Some((released, time)) = fetch_released(master, &record, &service).await
+        {
+            let unreleased =
+                outdated_paths(project, &stack, &service, &Version::in_definition(&released, time));
+            paths.retain(|path| unreleased.contains(path) || !is_in_volume(&released, path));
+        }
         if paths.is_empty() {
             continue;
         }
