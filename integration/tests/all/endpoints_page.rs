@@ -52,7 +52,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("/api/v1/scheduler", "the [scheduler API](../mesos/schedulers.md)"),
     (
         "/api/volumes",
-        "creates and deletes [named volumes](../workloads/volumes.md#named-volumes), and compares them and host paths with a project",
+        "creates, fills and deletes [named volumes](../workloads/volumes.md#named-volumes), and compares them and host paths with a project",
     ),
     ("/audit", "the [audit log](../security/audit.md)"),
     ("/stacks", "[records of stacks](../workloads/stacks.md#the-stacks-record)"),

@@ -2,7 +2,7 @@
 //!
 //! As on Docker, it just sees them. Any file that is edited or removed restarts it instead.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use api::definition::Definition;
@@ -23,11 +23,16 @@ pub struct Addition {
     pub files: BTreeSet<String>,
 }
 
-impl Addition {
-    pub fn describe(&self) -> String {
-        let files = project_files::count(&self.files);
-        format!("~ volume {}: gets {files}, without a restart", self.directory.volume)
+/// A line for each volume.
+pub fn describe(additions: &[Addition]) -> Vec<String> {
+    let mut by_volume: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
+    for Addition { directory, files, .. } in additions {
+        by_volume.entry(&directory.volume).or_default().extend(files.iter().cloned());
     }
+    let line = |(volume, files)| {
+        format!("~ volume {volume}: gets {}, without a restart", project_files::count(files))
+    };
+    by_volume.iter().map(line).collect()
 }
 
 /// Turns such updates into additions. `candidates` are the ids of the apps whose instances Marathon can keep.

@@ -20,7 +20,7 @@ use super::findings::Findings;
 use super::job_order::JobOrder;
 use super::removal::{Removal, Stop};
 use super::snapshot::{Key, Snapshot};
-use crate::logic::files::additions::Addition;
+use crate::logic::files::additions::{self, Addition};
 use crate::logic::files::project_files::FileChanges;
 use crate::logic::files::secrets::NewSecret;
 use crate::logic::health::broken::Broken;
@@ -194,8 +194,8 @@ impl Plan {
                 format!("~ volume {}: starts over, and its data goes to the trash", volume.path)
             }),
         );
+        lines.extend(additions::describe(&self.additions));
         // Services that share a volume have the same changes.
-        lines.extend(self.additions.iter().map(Addition::describe).collect::<BTreeSet<String>>());
         lines.extend(self.files.iter().flat_map(FileChanges::describe).collect::<BTreeSet<String>>());
         lines.extend(self.schedules.iter().map(ScheduleChange::describe));
         lines.extend(self.secrets.iter().map(|secret| format!("+ secret {}", secret.path)));

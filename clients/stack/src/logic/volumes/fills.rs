@@ -39,8 +39,7 @@ fn source_of(definition: &Definition, mount: &Volume) -> Option<ImageDirectory> 
 /// The fills of a plan. The users of an existing volume count only if they get new containers.
 pub fn find(plan: &Plan, agents: &[AgentState]) -> Vec<Fill> {
     let mut steps: Vec<_> = plan.steps().filter(|(object, _)| !plan.skipped.contains(&object.id)).collect();
-    let depths = depths(&plan.dependencies);
-    steps.sort_by_key(|(object, _)| depths.get(object.id.as_str()));
+    steps.sort_by_cached_key(|(object, _)| plan.stack.prerequisites(&object.id).len());
 
     let mut sources: BTreeMap<String, Vec<Option<ImageDirectory>>> = BTreeMap::new();
     for (object, action) in steps {
@@ -72,19 +71,4 @@ pub fn find(plan: &Plan, agents: &[AgentState]) -> Vec<Fill> {
         }));
     }
     fills
-}
-
-/// The length of each service's longest chain of dependencies. The loader has refused cycles.
-fn depths(dependencies: &BTreeMap<String, BTreeSet<String>>) -> BTreeMap<&str, usize> {
-    let mut depths: BTreeMap<&str, usize> = BTreeMap::new();
-    for depth in 0..dependencies.len() {
-        let is_known = |id: &String| depths.contains_key(id.as_str()) || !dependencies.contains_key(id);
-        let ready = dependencies.iter().filter(|(id, needed)| !is_known(id) && needed.iter().all(is_known));
-        let ready: Vec<_> = ready.map(|(id, _)| (id.as_str(), depth)).collect();
-        if ready.is_empty() {
-            break;
-        }
-        depths.extend(ready);
-    }
-    depths
 }
