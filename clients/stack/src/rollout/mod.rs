@@ -134,9 +134,7 @@ async fn run_guarding(
     };
     let revocable: Vec<&String> = selected(plan).filter(may_roll_back).map(|(app, _)| &app.id).collect();
     // What is pruned afterwards is needed again if its successor fails, or if one of its clients is rolled back.
-    // Marathon's rollback would leave a service stopped that has made way for a job.
-    let is_risky = !plan.predecessors.is_empty()
-        || (!revocable.is_empty() && (!plan.removal.is_empty() || !plan.writers.is_empty()));
+    let is_risky = !plan.predecessors.is_empty() || (!revocable.is_empty() && !plan.removal.is_empty());
     // A scheduled service gets new code only once the apps are known to work with it.
     let updates_schedule =
         selected(plan).any(|(job, action)| job.definition.is_scheduled_service() && action.changes_image());

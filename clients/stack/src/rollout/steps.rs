@@ -57,21 +57,11 @@ pub(super) async fn run<'a>(
     let started_wait = if wait == Wait::Works { Wait::Replaced } else { Wait::Running };
     let conductor = Conductor::new(clients, &steps, &plan.writers, started_wait);
     let conducted = Box::pin(conductor.run(steps.graph.services.clone(), &mut watch)).await?;
-    let has_errors = !conducted.errors.is_empty();
 
     let mut recovery = Recovery::new(clients, plan, wait, reruns);
     let Conducted { mut started, tolerated, .. } = steps.conclude(conducted, &mut recovery)?;
-    match Box::pin(steps.await_all(&mut watch, &mut started, &tolerated, &mut recovery)).await {
-        Ok(apps) => Ok(Deployed { apps, started, recovery }),
-        Err(error) if has_errors => Err(error),
-        // Marathon's rollback of a new version returns to the stop.
-        Err(error) => {
-            let writers = plan.writers.iter().filter(|writer| started.contains_key(&writer.successor));
-            let returned =
-                Box::pin(old_versions::bring_back(clients, &plan.stack.name, writers.collect())).await;
-            Err(join_errors([error].into_iter().chain(returned.err()).collect()))
-        }
-    }
+    let apps = Box::pin(steps.await_all(&mut watch, &mut started, &tolerated, &mut recovery)).await?;
+    Ok(Deployed { apps, started, recovery })
 }
 
 impl Steps<'_> {

@@ -162,7 +162,9 @@ pub(super) async fn stop_for(
     };
     // Warnings would be about a definition that is on its way out.
     let quiet = Marathon(marathon.0.without_warnings());
-    Ok(quiet.send(Method::PUT, &format!("{path}?force=true"), Some(&body)).await?)
+    // Marathon then notes the open ports, which the new version must open too.
+    let query = if jobs.is_empty() { "" } else { "&awaitPorts=true" };
+    Ok(quiet.send(Method::PUT, &format!("{path}?force=true{query}"), Some(&body)).await?)
 }
 
 /// Repeats a request after any error, for up to `RELEASE_TIMEOUT`.

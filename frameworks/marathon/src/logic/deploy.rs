@@ -242,13 +242,14 @@ impl State {
         groups.extend(replaced.flat_map(|rollout| rollout.groups.clone()));
         for app in &apps {
             let Some(state) = self.apps.get_mut(app) else { continue };
+            let interrupted = state.goal_before_job_stop();
             let record = &mut state.record;
             let (previous, cancelled, replaced) = match record.rollout.take() {
                 Some(rollout) => {
                     let goal = previous_goals.remove(app).flatten();
                     (rollout.previous, rollout.cancelled, Some(Replaced { goal }))
                 }
-                None => (record.active.clone(), record.any_config, None),
+                None => (interrupted.or_else(|| record.active.clone()), record.any_config, None),
             };
 
             let label_limits = || record.desired.as_ref().map(|goal| Limits::of_labels(&goal.spec));
@@ -442,6 +443,29 @@ impl State {
 }
 
 impl AppState {
+    /// What ran before a deploy [stopped](api::job_stop) the app, if the desired goal is the new version of that deploy.
+    /// The stop is only a part of the update, which has the usual trial and rollback.
+    fn goal_before_job_stop(&self) -> Option<Goal> {
+        let stopped = self.record.active.as_ref()?;
+        api::job_stop::jobs(stopped.spec.labels.get(api::labels::STOPPED_FOR_VOLUME_LABEL)?)?;
+        let (old, new) = (stopped.spec.without_marks(), self.record.desired.as_ref()?);
+        if new.is_stopped() || new.spec.without_marks() == old {
+            return None;
+        }
+
+        let mut earlier = self.record.versions.iter().filter(|past| past.version < stopped.version);
+        let past = earlier.find(|past| past.count.number() != Some(0))?;
+        let spec =
+            self.specs.get(&past.config).filter(|spec| !past.unfinished && spec.without_marks() == old)?;
+        Some(Goal {
+            version: past.version,
+            config: past.config,
+            count: past.count,
+            roots: stopped.roots.filter(|roots| *roots != past.config),
+            spec: spec.clone(),
+        })
+    }
+
     /// The author of a new version. Scaling, restarts and rollbacks keep the commit of their definition.
     fn author_of(&self, version: Version, spec: &Spec, client: &Author) -> Author {
         let versions = &self.record.versions;

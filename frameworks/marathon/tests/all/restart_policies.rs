@@ -203,6 +203,33 @@ fn a_failed_service_is_rolled_back_alone_and_reported_until_its_delay_is_reset()
 }
 
 #[test]
+fn an_update_with_a_stop_for_a_migration_has_its_trial_and_its_rollback() {
+    let labels =
+        json!({"tepui.stack.format": "2", "TEPUI_DEPLOYMENT_FAILURES": "0", "TEPUI_READY_DELAY": "5"});
+    let mut scheduler = Scheduler::new();
+    scheduler.put("/web", json!({"cmd": "run 1", "instances": 1, "labels": labels}));
+    scheduler.finish_deployment();
+
+    let mut marks = labels.clone();
+    marks[api::labels::STOPPED_LABEL] = json!("1");
+    marks[api::labels::STOPPED_FOR_VOLUME_LABEL] = json!(api::job_stop::mark(&["migrate"]));
+    let old =
+        kills(&scheduler.put("/web", json!({"cmd": "run 1", "instances": 0, "labels": marks}))).remove(0);
+    scheduler.report(&old, Killed);
+    assert!(!scheduler.is_deploying());
+
+    scheduler.put("/web", json!({"cmd": "run 2", "instances": 1, "labels": labels}));
+    let new = scheduler.run_all().remove(0).id;
+    assert!(scheduler.is_deploying());
+    scheduler.report(&new, Failed);
+
+    let view = scheduler.view();
+    let goal = view.app(&PathId::new("/web")).unwrap().1;
+    assert_eq!((goal.spec.cmd.as_deref(), goal.count), (Some("run 1"), 1.into()));
+    assert!(!goal.spec.labels.contains_key(api::labels::STOPPED_LABEL));
+}
+
+#[test]
 fn no_rollback_undoes_the_switch_to_in_place() {
     let id = PathId::new("/web");
     let mut labels = json!({"tepui.stack.format": "2", "TEPUI_DEPLOYMENT_FAILURES": "0"});
