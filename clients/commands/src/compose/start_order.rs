@@ -224,10 +224,11 @@ impl Launcher<'_> {
         if is_created(job) {
             let mut definition = definition;
             definition.labels_mut().remove(CREATED_LABEL);
-            // Chronos would take these counters, which are from before the run.
+            // Chronos would take these counters from before the run, and lists a job without scheduled runs as disabled.
             let mut body = definition.to_json();
             if let Some(fields) = body.as_object_mut() {
                 fields.retain(|key, _| !JOB_STATUS_KEYS.contains(&key.as_str()));
+                fields.insert("disabled".to_owned(), false.into());
             }
             self.clients.chronos.send(Method::POST, "/iso8601", Some(&body)).await?;
         }
