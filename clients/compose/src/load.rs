@@ -43,7 +43,7 @@ pub struct Options {
     pub env_files: Vec<PathBuf>,
     /// Whether the command starts nothing from these files. Then a service's `env_file` may be missing, and included
     /// projects may define the same name differently.
-    pub allows_missing_env_files: bool,
+    pub starts_nothing: bool,
     /// Whether the files are only merged, for [`Project::to_template`]. The result can't be translated.
     pub keeps_variables: bool,
     /// The shell's variables.
@@ -307,7 +307,7 @@ impl Loader<'_> {
                     continue;
                 };
                 let conflicts = add_included(&mut merged, included, entry);
-                if !self.source.options.allows_missing_env_files {
+                if !self.source.options.starts_nothing {
                     conflicts.into_iter().for_each(|conflict| self.source.report.error(conflict));
                 }
             }

@@ -90,8 +90,8 @@ fn add_env_files(
     source.report.recorder.keys = ["services", service_name, key].map(str::to_owned).into();
     for file in files.items() {
         let Some(path) = file.text("path").map(Path::new) else { continue };
-        let is_optional = source.options.allows_missing_env_files
-            || file.get("required").and_then(Node::as_bool) == Some(false);
+        let is_optional =
+            source.options.starts_nothing || file.get("required").and_then(Node::as_bool) == Some(false);
         if !is_optional || path.exists() {
             source.env_file(path, file, &[variables, &inline_variables], &mut env_files);
         }

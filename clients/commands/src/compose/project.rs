@@ -103,7 +103,7 @@ impl Scope {
 
     /// Like [`Scope::select`], but always reads the files.
     pub(super) fn load(selected: Vec<String>, options: &Options) -> Result<Scope, CommandError> {
-        let options = Options { allows_missing_env_files: true, ..options.clone() };
+        let options = Options { starts_nothing: true, ..options.clone() };
         let mut project = compose::load(&options).map_err(error_of).map_err(failed)?;
         compose::traefik::stand_in(&mut project);
         let scope = Scope::of_project(&project, selected)?;
@@ -151,7 +151,7 @@ impl Scope {
             return Ok(self);
         }
         if self.selected.iter().any(|name| project.disabled.contains(name)) {
-            let options = Options { allows_missing_env_files: true, ..options.clone() };
+            let options = Options { starts_nothing: true, ..options.clone() };
             project = Arc::new(files::read_project(options, &self.selected)?);
             self = Scope::of_project(&project, self.selected)?;
         }
@@ -331,8 +331,7 @@ pub(crate) struct LocalService {
 
 /// Looks up a service of the project in the current directory. `None` if no project loads, or it has no such service.
 pub(crate) fn local_service(name: &str) -> Option<LocalService> {
-    let options =
-        Options { stdin: Some(Vec::new()), allows_missing_env_files: true, ..super::default_options().ok()? };
+    let options = Options { stdin: Some(Vec::new()), starts_nothing: true, ..super::default_options().ok()? };
     if name.contains('/') {
         return None;
     }

@@ -66,7 +66,7 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
 
     let source = match files::name_without_files(&project)? {
         Some(name) => Source::named(name),
-        None => files::read(compose::Options { allows_missing_env_files: true, ..project }, &[])?,
+        None => files::read(compose::Options { starts_nothing: true, ..project }, &[])?,
     };
     let name = &source.name();
 

@@ -119,8 +119,7 @@ async fn find_stack(clients: &Clients, project: &compose::Options) -> Result<Str
         return Ok(name);
     }
 
-    let error = match files::read(compose::Options { allows_missing_env_files: true, ..project.clone() }, &[])
-    {
+    let error = match files::read(compose::Options { starts_nothing: true, ..project.clone() }, &[]) {
         Ok(source) => {
             let name = source.name();
             let record = fetch_record(clients, &name).await.map_err(failed)?.unwrap_or_default();

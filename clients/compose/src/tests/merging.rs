@@ -75,7 +75,7 @@ fn includes_that_define_a_name_differently_are_refused_unless_nothing_starts() {
     assert!(errors.contains("compose.yaml:1: services.db: a/c.yaml:1 and b/c.yaml:1 define it"), "{errors}");
     assert!(errors.contains("secrets.s: a/c.yaml:2 and b/c.yaml:2"), "{errors}");
 
-    case.options.allows_missing_env_files = true;
+    case.options.starts_nothing = true;
     assert_eq!(case.at("/services/db/image"), "a");
 
     let undone = Case::new("include: [{path: [db.yaml, over.yaml]}, db.yaml]")

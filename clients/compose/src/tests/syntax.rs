@@ -87,7 +87,7 @@ fn removal_needs_no_env_file_and_no_variable_of_a_secret() {
     );
     assert!(case.errors().contains("failed to read /shop/.env"));
 
-    case.options.allows_missing_env_files = true;
+    case.options.starts_nothing = true;
     let project = case.load().unwrap();
     for is_for_removal in [false, true] {
         let options = translate::Options { is_for_removal, ..translate::Options::default() };

@@ -24,10 +24,8 @@ pub(crate) fn execute(
     ignores_failures: bool,
 ) -> CommandResult {
     let building = read_flags(flags)?;
-    let project = files::read_project(
-        compose::Options { allows_missing_env_files: true, ..project },
-        &selection.named,
-    )?;
+    let project =
+        files::read_project(compose::Options { starts_nothing: true, ..project }, &selection.named)?;
     let selected = selection.resolve(&project).map_err(failed)?;
 
     // Each name in a registry, after the name of its image in the builder.
