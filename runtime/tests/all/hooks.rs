@@ -15,7 +15,7 @@ fn hook(line: &str) -> JoinRequest {
 fn server(world: &World, id: &str) -> ContainerSpec {
     world.script(
         id,
-        "trap 'echo term >&2; exit' TERM; echo $$ >/tmp/pid; echo up; while :; do sleep 0.05; done",
+        "trap 'echo term >&2; exit' TERM; echo $$ >/dev/shm/pid; echo up; while :; do sleep 0.05; done",
     )
 }
 
@@ -95,7 +95,7 @@ fn hooks_that_hang_do_not_withstand_a_kill() {
 fn a_hook_that_stops_the_command_has_not_failed() {
     let world = world();
     let mut spec = server(&world, "quitting");
-    spec.pre_stop = vec![hook("kill $(cat /tmp/pid); sleep 1000")];
+    spec.pre_stop = vec![hook("kill $(cat /dev/shm/pid); sleep 1000")];
 
     world.kill(start(&world, &spec), PATIENT);
     assert_eq!(world.stderr("quitting"), "term\n");
