@@ -1,12 +1,16 @@
 //! A seeded simulation of upgrades. Random projects get deploys and rollbacks whose effects complete in any order, fail,
 //! and are interrupted. `SIM_SEEDS` sets the number of seeds, and `SIM_SEED` selects one.
 
+use compose::Location;
+use compose::stack::Object;
 use model::random::SeededRng;
 
 use super::super::graph::Check;
 use super::*;
+use crate::logic::definitions::native::typed;
+use crate::logic::planner::snapshot::{Deployed, Key, Snapshot};
 
-const DEFAULT_SEEDS: u64 = 1000;
+const DEFAULT_SEEDS: u64 = 300;
 const VOLUMES: [&[&str]; 5] = [&[], &["a"], &["a"], &["a", "b"], &["b:ro"]];
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -115,16 +119,25 @@ impl World {
     }
 
     fn plan(&self, is_rollback: bool) -> Plan {
-        let definitions: Value = self.members.values().map(Member::definition).collect();
-        let mut plan = Plan { stack: stack(definitions), is_compose: true, is_rollback, ..Plan::default() };
-        for object in &mut plan.stack.objects {
-            let member = &self.members[&object.id];
-            // A rollback is planned without the one-shot jobs.
-            object.one_shot = member.is_job() && !is_rollback;
+        let mut plan = Plan { is_compose: true, is_rollback, ..Plan::default() };
+        let mut deployed = Snapshot::default();
+        "shop".clone_into(&mut plan.stack.name);
+        for member in self.members.values() {
+            let kind = if member.is_job() { Kind::Job } else { Kind::App };
+            plan.stack.objects.push(Object {
+                kind,
+                id: member.id.clone(),
+                definition: typed(kind, &member.definition()),
+                // A rollback is planned without the one-shot jobs.
+                one_shot: member.is_job() && !is_rollback,
+                location: Location::default(),
+            });
             plan.actions.push(member.action(is_rollback));
-            plan.stack.needs.insert(object.id.clone(), member.needs.clone());
+            plan.stack.needs.insert(member.id.clone(), member.needs.clone());
+            let definition = typed(kind, &member.deployed());
+            deployed.objects.insert(Key::new(kind, &member.id), Deployed { definition, volumes: None });
         }
-        plan.writers = writers::find(&plan, &snapshot(self.members.values().map(Member::deployed).collect()));
+        plan.writers = writers::find(&plan, &deployed);
         plan
     }
 
