@@ -4,7 +4,6 @@ use std::fs;
 
 use integration::OrFail;
 use integration::images::busybox;
-use rustix::process::Signal;
 
 use super::site::{Site, Size, start_first_server};
 use crate::app_commands::assert_contains;
@@ -63,11 +62,11 @@ fn an_old_version_never_runs_beside_its_migration() {
         user.run("tepui exec shop/viewer sh -c ': >/data/log'");
     };
     let interrupt = |version: &str| {
-        let deploy = user.spawn(&format!("VERSION={version} exec tepui apply -f shop"));
+        let deploy = user.spawn(&format!("echo $$ >pid; VERSION={version} exec tepui apply -f shop"));
         await_log(&format!("stop 1 begin {version}"));
         user.run("tepui status");
-        deploy.signal(Signal::INT);
-        deploy.wait();
+        user.run("kill -INT $(cat pid)");
+        deploy.wait().expect(130);
     };
 
     assert_eq!(user.run("cd shop; tepui compose create >&2 && tepui compose ps -q"), "");
