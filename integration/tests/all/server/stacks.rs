@@ -25,7 +25,7 @@ const SHOP: &str = r"services:
       update_config: {failure_action: rollback}
 volumes: {data: }
 ";
-const OTHER: &str = "services: {db: {image: 'IMAGE', command: 'false'}}";
+const OTHER: &str = "services: {db: {image: 'IMAGE', command: 'false', restart: on-failure}}";
 
 /// The watch for failures is short, so that each release takes little time.
 const NEWS: &str = r"x-common: &common
