@@ -36,6 +36,13 @@ impl VolumesFrom<'_> {
     }
 }
 
+impl Project {
+    /// Whether a service names this one in `volumes_from`.
+    pub fn lends_volumes(&self, name: &str) -> bool {
+        self.services.values().flat_map(VolumesFrom::all_of).any(|from| from.service == name)
+    }
+}
+
 /// Replaces `container:NAME` by the service that has this `container_name`.
 pub(crate) fn resolve_container_names(services: &mut Map) {
     let names: BTreeMap<String, String> = services

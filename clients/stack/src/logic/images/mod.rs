@@ -74,6 +74,8 @@ struct Service {
     is_pending: bool,
     /// Whether it has a `build` that this command doesn't run.
     is_buildable: bool,
+    /// Whether another service has its VOLUMEs by `volumes_from`, so that they count even for a job.
+    lends_volumes: bool,
 }
 
 impl Service {
@@ -128,6 +130,7 @@ impl Service {
             is_skipped: false,
             is_pending: false,
             is_buildable: false,
+            lends_volumes: false,
         }
     }
 
@@ -143,7 +146,7 @@ impl Service {
         }
         match self.key.kind {
             // A deployed job keeps its image name, because adding a digest would run a finished job again.
-            Kind::Job => self.force || (self.is_pinned && !self.has_same_name),
+            Kind::Job => self.force || self.lends_volumes || (self.is_pinned && !self.has_same_name),
             _ => self.force || self.choice.image.is_none(),
         }
     }
@@ -247,6 +250,7 @@ impl Images {
                 is_selected,
                 is_pending,
                 is_skipped: is_pending,
+                lends_volumes: project.lends_volumes(name),
                 is_buildable: project.services[name].get("build").is_some()
                     && !translation.build.made.values().any(|made| made == image),
                 ..Service::new(name, object, live, snapshot.images.get(&object.id), is_pulled)
@@ -286,6 +290,12 @@ impl Images {
                 resolution.message.clear();
             }
             service.is_skipped = resolution.image.is_none() && resolution.message.is_empty();
+            // A deployed job has only the digest of its image.
+            if service.key.kind == Kind::Job
+                && let Some(found) = &resolution.image
+            {
+                service.choice.image.take_if(|known| known.digest == found.digest);
+            }
             service.choice = resolution.choose(&service.wanted, service.choice.image.take());
         }
         align_jobs(&mut services);
@@ -345,10 +355,16 @@ impl Images {
         jobs.filter(|job| job.choice.is_moved).map(|job| job.image.clone()).collect()
     }
 
-    /// What the image of each app declares, by service.
+    /// What the image of each app, and of each job that lends its volumes, declares, by service.
     pub fn declared(&self) -> BTreeMap<String, ImageInfo> {
-        let apps = self.services.iter().filter(|service| service.key.kind == Kind::App);
-        apps.filter_map(|app| Some((app.name.clone(), app.info()?))).collect()
+        let declared = self.services.iter().filter_map(|service| {
+            let image = service.info()?;
+            // Of a job's image that wasn't looked up, only the digest is known.
+            let counts =
+                service.key.kind == Kind::App || (service.lends_volumes && !image.platform.is_empty());
+            counts.then(|| (service.name.clone(), image))
+        });
+        declared.collect()
     }
 
     /// Writes the images into the definitions.
