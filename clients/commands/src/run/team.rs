@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::bail;
 use client::{Master, Optional as _, Permissions, escape};
 use coordination::LeaderDetector;
+use model::docker::resolve_network;
 use model::named_volumes::named_source;
 use model::{Milli, Resource};
 use sdk::launch::TaskDescription;
@@ -188,7 +189,13 @@ fn join(options: &mut RunOptions, team: &Team) -> anyhow::Result<()> {
         task.resources.add_one(&Resource::scalar("mem", IMAGE_MEMORY));
     }
 
-    let example = example_task(options);
+    let mut example = example_task(options);
+    // The master also turns Docker's parameters into a network first.
+    if let Some(container) = &mut example.container {
+        resolve_network(container, |name| {
+            restrictions.policy.networks.iter().any(|network| network == name)
+        })?;
+    }
     restrictions.check_task(&example)?;
     Ok(restrictions.check_memory(None, &[example])?)
 }
