@@ -17,6 +17,12 @@ const TUNNEL: &str = "services:
 const DATA: &str = "services:
   data: {image: IMAGE-data, entrypoint: 'true', volumes: [/anon]}
   app: {image: IMAGE, command: sleep 1000, volumes_from: [data], scale: 2}
+  init: {image: IMAGE-data, entrypoint: touch /state/made}
+  reader:
+    image: IMAGE
+    command: sleep 1000
+    volumes_from: [init]
+    depends_on: {init: {condition: service_completed_successfully}}
   backup: {image: IMAGE, volumes_from: ['app:ro'], profiles: [tools]}
 ";
 const NAMESPACE: &str = "readlink /proc/self/ns/net";
@@ -32,6 +38,7 @@ fn guest_never_runs_outside_the_network_of_its_owner() {
     };
     let await_guest = || wait_for("tepui compose exec -T peer wget -qO- vpn/hostname </dev/null", "vpn");
 
+    run("tepui team create acme --quota=cpus:4,mem:4GiB && echo COMPOSE_PROJECT_NAME=acme/shop >.env");
     run("tepui compose up -d");
     await_guest();
     let namespace = cluster.exec("vpn", NAMESPACE);
@@ -64,6 +71,7 @@ fn data_container_lends_its_volumes_after_it_has_exited() {
     run("tepui compose up -d");
     run("tepui compose exec -T --index 2 app sh -c 'echo written >/anon/f'");
     assert_eq!(cluster.exec("app", "cat /state/seed /anon/f"), "seed\nwritten");
+    assert_eq!(cluster.exec("reader", "ls /state"), "made\nseed");
 
     let backup = run("tepui compose run -T backup sh -c 'cat /anon/f; ! touch /state/new'");
     assert_contains(&backup, &["written", "Read-only file system"]);
