@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use api::constraints::is_host_pin;
 use api::{InstanceId, PathId, ReservationId};
-use model::docker::NetworkOwner;
 use model::replicas::mounted_volume;
 use model::volumes::operations::{Arrival, Handover};
 use model::volumes::transfers::VolumeRef;
@@ -15,7 +14,7 @@ use scheduling::Agent;
 
 use super::reservations::{ReservationState, Stage, reservations_of};
 use super::restore::{Adoption, Creation};
-use super::spec::{Constraint, Parameter, Spec};
+use super::spec::{Constraint, Spec};
 use super::standing::ReservationUse;
 use super::state::{InstanceState, State};
 use super::{Effect, RequestError};
@@ -106,11 +105,8 @@ impl State {
 
     /// An app, and those without volumes that share a network namespace with it.
     fn apps_in_network_of(&self, id: &PathId, spec: &Spec) -> Vec<PathId> {
-        let owner_of = |id: &PathId, spec: &Spec| {
-            let parameters = spec.docker().into_iter().flat_map(|docker| &docker.parameters);
-            NetworkOwner::find(parameters.map(Parameter::as_pair))
-                .map_or_else(|| id.to_string(), |owner| owner.app)
-        };
+        let owner_of =
+            |id: &PathId, spec: &Spec| spec.network_owner().map_or_else(|| id.to_string(), |owner| owner.app);
         let owner = owner_of(id, spec);
         let followers = self.apps.iter().filter(|(other, app)| {
             app.record.desired.as_ref().is_some_and(|goal| {

@@ -71,7 +71,10 @@ impl State {
         };
         // A kill by the master, to move or restore a volume, is no failure.
         let is_for_volume = status.state == TaskState::Killed && self.uses_held_volume(id, &instance);
-        if instance.record.is_stopping() || is_for_volume {
+        // Nor is one by the agent, with the task whose network the instance uses.
+        let is_with_owner =
+            status.state == TaskState::Killed && !is_unhealthy && instance.spec.network_owner().is_some();
+        if instance.record.is_stopping() || is_for_volume || is_with_owner {
             if have_all_ended {
                 self.note_end(now, id, &instance, &end, false);
                 self.store_last_instance(id, out);

@@ -301,3 +301,17 @@ fn a_kill_for_a_held_volume_is_no_failure() {
         assert_eq!(after.map(|failure| failure.state) == before.map(|failure| failure.state), is_held);
     }
 }
+
+#[test]
+fn a_kill_with_the_owner_of_the_network_is_no_failure() {
+    let mut scheduler = Scheduler::new();
+    let docker = json!({"image": "x", "parameters": [{"key": "network-of", "value": "/shop/vpn"}]});
+    scheduler.put("/shop/app", json!({"container": {"type": "DOCKER", "docker": docker}}));
+    for (state, is_failure) in [(TaskState::Killed, false), (TaskState::Failed, true)] {
+        let launch = scheduler.offer(&SMALL_AND_LARGE).remove(0);
+        scheduler.report(&launch.id, TaskState::Running);
+        scheduler.report(&launch.id, state);
+        let has_failed = scheduler.view().apps.get(&PathId::new("/shop/app")).unwrap().last_failure.is_some();
+        assert_eq!(has_failed, is_failure);
+    }
+}

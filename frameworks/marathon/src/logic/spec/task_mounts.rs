@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use api::PathId;
 use api::admission::Needs;
-use model::docker::Parameters;
+use model::docker::{NetworkOwner, Parameters};
 use model::mount_targets::{Mount, is_system_path};
 use model::named_volumes::NamedVolume;
 use model::volumes::named_among;
@@ -37,6 +37,11 @@ fn host_paths(mounts: &[Mount]) -> impl Iterator<Item = &PathBuf> {
 impl Spec {
     fn parameters(&self) -> impl Iterator<Item = (&str, &str)> {
         self.docker().into_iter().flat_map(|docker| &docker.parameters).map(Parameter::as_pair)
+    }
+
+    /// The app whose network namespace its tasks use.
+    pub(in crate::logic) fn network_owner(&self) -> Option<NetworkOwner> {
+        NetworkOwner::find(self.parameters())
     }
 
     /// The volumes of an app's task or of a pod's container, without those in parameters.
