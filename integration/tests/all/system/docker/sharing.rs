@@ -11,7 +11,7 @@ const TUNNEL: &str = "services:
     image: IMAGE
     network_mode: service:vpn
     stop_grace_period: 2s
-    command: sh -c 'httpd -h /etc; trap \"echo stopped with $$(ip route | wc -l) routes; exit\" TERM; sleep 1000 & wait'
+    command: sh -c 'httpd -h /etc; end() { echo stopped with $$(ip route | wc -l) routes; exit; }; trap end TERM; sleep 1000 & wait'
   peer: {image: IMAGE, command: sleep 1000}
 ";
 const DATA: &str = "services:
