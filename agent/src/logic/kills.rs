@@ -52,9 +52,10 @@ impl State {
     /// Kills a task. Mesos: the grace period of the call, else the task's; a repeated kill overrides the running one.
     pub(super) fn kill(&mut self, key: &TaskKey, grace: Option<Duration>, by: String) {
         let Some(task) = self.task_mut(key).filter(|t| t.stage != Stage::Ended) else { return };
-        // A repeated kill keeps the first requester, and the grace period unless it has one itself.
+        // A repeated kill keeps the first requester. Schedulers repeat kills without a grace period, which must not cut
+        // a container's short. Mesos: a custom executor gets each call as it is.
         let kill = task.kill.get_or_insert(Kill { grace, by });
-        kill.grace = grace.or(kill.grace);
+        kill.grace = if task.container.is_some() { grace.or(kill.grace) } else { grace };
         match task.stage {
             // The task is terminated once its checkpoint is written.
             Stage::Saving | Stage::Ended => {}
