@@ -24,7 +24,7 @@ pub enum Demand {
     Started,
     /// They pass their health checks, and have opened their predecessors' ports.
     Healthy,
-    /// Its deployment has ended, it has outlasted its last crash, and a server hasn't exited.
+    /// Its deployment has ended, it has outlasted its last crash, a server hasn't exited, and no hook has failed.
     Settled,
 }
 
@@ -74,6 +74,11 @@ pub fn judge(app: &App, demand: Demand, evidence: &Evidence) -> Verdict {
     }
     if demand == Demand::Settled && progress.is_server && progress.finished > 0 {
         return Verdict::Failed("it has exited with 0, so nothing serves its ports".to_owned());
+    }
+    if demand == Demand::Settled
+        && let Some(why) = super::post_start::failure(app)
+    {
+        return Verdict::Failed(why);
     }
     if let Some(shortfall) = find_shortfall(app, demand, evidence) {
         return find_overdue(app).map_or(Verdict::Pending(shortfall), Verdict::Failed);
