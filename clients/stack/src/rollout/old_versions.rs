@@ -60,7 +60,8 @@ pub(super) async fn stop(marathon: &Marathon, stack: &str, writers: Vec<&Writer>
             .await
             .with_context(|| format!("failed to stop {}", stop.key))?;
         progress::note(format_args!(
-            "{}: stops before {}, which uses its volume",
+            "{}: stops before {}, which uses its volume; if you interrupt this, it stays down until the next deploy or \
+             rollback",
             stop.key.id,
             jobs.join(", ")
         ));
