@@ -182,6 +182,7 @@ pub(crate) const COMMANDS: &[&str] = &[
     "rollback",
     "delete",
     "compose up",
+    "compose create",
     "compose down",
     "compose ps",
     "compose logs",
@@ -479,12 +480,13 @@ fn flags_in_the_documents_exist() {
         let named = inline_code(&page).into_iter().filter(|(_, code)| code.starts_with("--"));
         let variables = page.text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
         let variables = variables.filter_map(|word| word.strip_prefix("TEPUI_")).map(str::to_lowercase);
-        // Labels of apps, tasks and frameworks have the same prefix.
+        // Labels of apps, tasks and frameworks have the same prefix, and so have the variables of hooks.
         let labels = [
             "deployment_",
             "moves_tasks",
             "pin_images",
             "port_variables",
+            "post_start_",
             "pull_first",
             "restart_window",
             "service_ports",
