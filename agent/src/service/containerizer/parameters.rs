@@ -46,7 +46,6 @@ pub(super) fn add_to_spec(
     prepared: &Prepared<'_>,
     spec: &mut ContainerSpec,
 ) -> Result<(), String> {
-    super::hooks::add_to_spec(config, &options, spec);
     spec.extra_groups.extend(options.groups);
     spec.read_only_rootfs = options.read_only;
     spec.sysctls = options.sysctls;

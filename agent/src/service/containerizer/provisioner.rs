@@ -28,7 +28,6 @@ use super::image_users::{ImageUsers, Workload, runs_apps};
 use super::inventory::Inventory;
 use super::kept_root::WantedRoot;
 use super::outcome::{SharedMetrics, blocking, failed, invalid};
-use super::pulled::LayerWork;
 use super::pulls::{PullProgress, Pulls};
 use super::resolution;
 use super::start::Start;
@@ -39,6 +38,9 @@ use crate::service::Confinement;
 use crate::service::disk::{Reclaimer, bounded_team};
 use crate::service::paths::Paths;
 use crate::service::root_dirs::RootDir;
+
+/// Work on the layers of an image, topmost first. It may block.
+pub(crate) type LayerWork = Box<dyn FnOnce(Vec<PathBuf>) -> Result<(), String> + Send>;
 
 pub(crate) struct Provisioner {
     store: ImageStore,

@@ -3,7 +3,6 @@
 //! Only the master resolves pull secrets. So a client first has it pull the image, and then names that pull.
 
 use std::collections::VecDeque;
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -13,6 +12,7 @@ use model::project_files::PulledImage;
 use super::fence;
 use super::image::WantedImage;
 use super::outcome::{blocking, failed};
+use super::provisioner::LayerWork;
 use super::steps::Steps;
 use crate::logic::LaunchFailure;
 use crate::service::Confinement;
@@ -47,9 +47,6 @@ impl RecentPulls {
         Some(image.clone())
     }
 }
-
-/// Work on the layers of an image, topmost first. It may block.
-pub(crate) type LayerWork = Box<dyn FnOnce(Vec<PathBuf>) -> Result<(), String> + Send>;
 
 /// Opens an image under the rules of a launch, and gives its layers to `work`.
 pub(super) async fn lend(

@@ -15,7 +15,7 @@ use wire::v1::linux_info::IpcMode;
 use super::limits::{limits, raise_nominal_weight, rlimits};
 use super::start::Prepared;
 use super::user::first_user;
-use super::{checks, command, docker, environment, oom_scores, parameters, privileges, process};
+use super::{checks, command, docker, environment, hooks, oom_scores, parameters, privileges, process};
 use crate::config::{Config, Logger, Overhead};
 use crate::logic::{Launch, Program, SandboxName};
 use crate::rotation;
@@ -88,6 +88,7 @@ pub(super) fn spec(
 
     let options = parameters::options(task)?;
     let requested_score = options.oom_score_adj;
+    hooks::add_to_spec(config, &options, &mut spec);
     parameters::add_to_spec(config, options, prepared, &mut spec)?;
     add_oom_policy(config, launch, requested_score, &mut spec);
     if config.networks.blocks_egress {
