@@ -284,5 +284,12 @@ impl<'a> Conductor<'a> {
 async fn await_run(clients: &Clients, job: String) -> bool {
     let Ok(job) = JobName::new(&job) else { return false };
     let find_run = |history: &History| history.runs.iter().any(|run| run.outcome == "running").then_some(());
-    Box::pin(clients.chronos.follow(&job, find_run)).await.is_ok()
+    let result = Box::pin(clients.chronos.follow(&job, find_run)).await;
+    if let Err(error) = &result {
+        let (job, error) = (job.as_str(), model::error_chain(error));
+        crate::progress::warn(format_args!(
+            "{job}: its start is unknown, so its dependents wait for its end: {error}"
+        ));
+    }
+    result.is_ok()
 }
