@@ -132,9 +132,6 @@ fn misplaced(command_path: &str, argument: &str) -> Option<&'static str> {
         ("task list" | "app list" | "status" | "apply" | "run", "--server") => {
             Some("`tepui login --join=TOKEN --server=HOST[:PORT]` stores the address for all commands")
         }
-        ("compose up", "-V" | "--renew_anon_volumes") => {
-            Some("`tepui compose down SERVICE` moves its anonymous volumes to the trash")
-        }
         ("compose up", "-w" | "--watch") => Some(REBUILD),
         ("compose exec", "--privileged") => Some(
             "a command has the privileges of its container; `tepui compose run --cap_add` starts another one",
@@ -276,7 +273,6 @@ mod tests {
             ),
             ("users add ana", INVITATION),
             ("zzzzzz", ""),
-            ("compose up -d -V", "`tepui compose down SERVICE` moves its anonymous volumes to the trash"),
             ("compose -f a.yaml up --watch", REBUILD),
             ("compose pause web", NO_PAUSE),
             ("server --chronos.slak_url=x", "a similar flag exists: '--chronos.slack_url'"),

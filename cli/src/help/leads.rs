@@ -28,6 +28,11 @@ pub(super) const LEADS: &[Lead] = &[
         "env user workdir entrypoint volume no_deps no_tty detach build",
         &["tepui compose run web ./manage.py migrate"],
     ),
+    lead(
+        "compose create",
+        "build pull remove_orphans force_recreate scale",
+        &["tepui compose create --build"],
+    ),
     lead("compose logs", "follow tail since grep timestamps", &["tepui compose logs -f web"]),
     lead("compose cp", "", &["tepui compose cp db:/tmp/dump.sql ."]),
     lead("compose kill", "", &["tepui compose kill -s HUP proxy"]),
