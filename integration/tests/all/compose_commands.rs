@@ -185,6 +185,8 @@ fn stop_start_and_restart_choose_services_as_docker_compose_does() {
 
     shop.compose("kill", 0);
     assert_eq!(shop.running(), "proxy-1");
+    shop.compose("down --remove-orphans", 0);
+    assert_eq!(shop.running(), "proxy-1");
     shop.compose("--project-name=shop stop", 0);
     assert_eq!(shop.running(), "");
 }

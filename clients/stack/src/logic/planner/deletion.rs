@@ -95,7 +95,7 @@ pub fn plan(facts: &Facts, source: &Source, request: Request<'_>) -> Step<Deleti
 
     let is_selected = |key: &Key| {
         if is_whole {
-            is_selected_by_name || request.orphans || defined.contains(key)
+            is_selected_by_name || (request.orphans && !disabled.contains(key)) || defined.contains(key)
         } else {
             selected.contains(&key.id)
         }
