@@ -151,10 +151,14 @@ class Project:
                 found.update(edge.service for edge in service.edges)
         return found
 
+    def active(self, command: Command) -> set[str]:
+        """Naming a service activates its profile."""
+        has_profile = command.has_profile or any(self[name].has_profile for name in command.services)
+        return {name for name, service in self.services.items() if has_profile or not service.has_profile}
+
     def selection(self, command: Command) -> set[str]:
         """The services that `up` starts, if it gets the names, profile and flags of this command."""
-        has_profile = command.has_profile or any(self[name].has_profile for name in command.services)
-        active = {name for name, service in self.services.items() if has_profile or not service.has_profile}
+        active = self.active(command)
         if "--no-deps" in command.flags:
             return set(command.services) or active
 

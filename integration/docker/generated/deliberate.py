@@ -53,17 +53,37 @@ def with_skipped_hooks(project: Project, step: Step, journal: list[Entry]) -> li
 
 
 @listed_as("one-shot services")
-def skipped_on_docker(project: Project, step: Step) -> set[str]:
+def skipped_on_docker(situation: Situation, step: Step) -> set[str]:
     """The one-shot services that Docker runs again, and that must leave no trace there."""
     if isinstance(step, Command) and step.verb in ("start", "restart"):
-        return project.jobs() - set(step.services)
+        return set(situation.jobs - set(step.services))
+    if isinstance(step, Command) and step.verb == "run":
+        return set(situation.jobs & situation.created & situation.after(step).jobs)
     return set()
 
 
 @listed_as("one-shot services")
 def lasting_files(project: Project, container: Container, lines: list[str]) -> list[str]:
     is_job = container.role == "service" and container.service in project.jobs()
-    return [line for line in lines if not (is_job and line.startswith("/tmp/"))]
+    fresh = tuple(
+        f"{path}/log:" for path in ("/tmp", "/srv/anonymous", "/srv/declared", "/srv/project/modules")
+    )
+    return [line for line in lines if not (is_job and line.startswith(fresh))]
+
+
+@listed_as("`network_mode: service:NAME`")
+def with_unreported_signals(project: Project, step: Step, journal: list[Entry]) -> list[Entry]:
+    """Docker's journal. It may end the owner of a network first, so the others can't report their signal."""
+    is_restart = isinstance(step, Command) and step.verb in ("restart", "up")
+    entries = []
+    for entry in journal:
+        if not is_restart or not project[entry.container.service].network_from:
+            entries.append(entry)
+        elif entry.event in ("stopped", "killed"):
+            entries += [replace(entry, event="terminated"), replace(entry, event="stopped")]
+        elif entry.event != "terminated":
+            entries.append(entry)
+    return entries
 
 
 @listed_as("updates")
@@ -106,7 +126,14 @@ def names_missing_service(situation: Situation, command: Command) -> bool:
     project = situation.project
     # Docker also checks the conditions of a service that has no container.
     needed = set(command.services) | project.awaited(project.selection(command))
-    return command.verb in ("start", "restart") and not needed <= situation.created
+    has_none = not project.selection(command) & situation.created
+    return command.verb in ("start", "restart") and (has_none or not needed <= situation.created)
+
+
+@listed_as("volumes")
+def shares_private_tmpfs(project: Project, command: Command) -> bool:
+    mounts = [mount for name in command.services for mount in project.mounts(name)]
+    return command.verb == "run" and any(mount.kind == "memory" for mount in mounts)
 
 
 @listed_as("`network_mode: service:NAME`")
@@ -130,6 +157,27 @@ def parts_shared_network(situation: Situation, step: Step) -> bool:
     return False
 
 
+@listed_as("`network_mode: service:NAME`")
+def without_kept_files(project: Project, container: Container, lines: list[str]) -> list[str]:
+    """Docker recreates a container when the owner of its network is."""
+    return [
+        line for line in lines if not (project[container.service].network_from and line.startswith("/tmp/"))
+    ]
+
+
+@listed_as("`volumes_from`")
+def recreates_borrower(situation: Situation, command: Command) -> bool:
+    """Whether Docker may recreate a service only because it has recreated the source of its volumes."""
+    project = situation.project
+    selection = project.selection(command) if command.verb in ("up", "run") else set()
+    forced = (set(command.services) or selection) if "--force-recreate" in command.flags else set()
+    recreated = (situation.edited | forced) & selection if "--no-recreate" not in command.flags else set()
+    return any(
+        s.volumes_from in recreated and name in situation.created - recreated
+        for name, s in project.services.items()
+    )
+
+
 def is_comparable(situation: Situation, step: Step) -> bool:
     """False if a deliberate difference would decide how the case goes on after this step."""
     if parts_shared_network(situation, step):
@@ -137,5 +185,7 @@ def is_comparable(situation: Situation, step: Step) -> bool:
     return not isinstance(step, Command) or not (
         reports_failed_job(situation.project, step)
         or updates_dependencies(situation, step)
+        or recreates_borrower(situation, step)
+        or shares_private_tmpfs(situation.project, step)
         or names_missing_service(situation, step)
     )

@@ -100,8 +100,10 @@ def choices(dice: Dice, service: Service, earlier: tuple[Service, ...]) -> Itera
     """Fields of a service, with a value to try for each."""
     yield "has_profile", dice.chance(0.17)
     yield "image", dice.weighted(dict(zip(IMAGES, (5, 4, 1), strict=True)))
-    yield "restart", dice.choice(["", "", "on-failure", *RESTARTS])
-    yield "failures", dice.weighted({0: 6, 1: 3.5, 3: 0.5})
+    restart = dice.choice(["", "", "on-failure", *RESTARTS])
+    yield "restart", restart
+    # A failure that isn't retried cuts the case short.
+    yield "failures", dice.weighted({0: 5, 1: 4.5, 3: 0.5} if "on-failure" in restart else {0: 14, 1: 1})
     yield "health", dice.weighted({"": 6, "passing": 4, "failing": 0.3})
     yield "is_slow", dice.chance(0.4)
     yield "replicas_key", dice.weighted({"": 8, "scale": 1, "deploy": 1})

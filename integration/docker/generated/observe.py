@@ -115,7 +115,10 @@ def history(containers: Containers, step: Step, is_docker: bool) -> Observation:
     """What has started and ended in this step, and in which order."""
     pairs: list[tuple[str, str]] = []
     journal = containers.journal
-    for entry in deliberate.with_skipped_hooks(containers.project, step, journal) if is_docker else journal:
+    if is_docker:
+        journal = deliberate.with_unreported_signals(containers.project, step, journal)
+        journal = deliberate.with_skipped_hooks(containers.project, step, journal)
+    for entry in journal:
         if entry.event == "started":
             pairs.append((f"starts: {title(entry.container)}", edition(entry.container)))
         elif entry.event in ("completed", "failed", "stopped", "killed"):
@@ -166,7 +169,9 @@ def listed(output: str) -> list[tuple[str, str]]:
 
 async def inside(project: Project, container: Container) -> list[tuple[str, str]]:
     """The files of a running container, and the services that it reaches by their names."""
-    pairs = list(file_lines(container, await container.files()))
+    pairs = list(
+        file_lines(container, deliberate.without_kept_files(project, container, await container.files()))
+    )
     peers = [s for s in project.all_services if not s.is_one_shot and s.name != container.service]
     answers = await container.ask(" ".join(["reach", *(f"{peer.name}:{peer.port}" for peer in peers)]))
     if len(answers) != len(peers):

@@ -7,12 +7,15 @@ if [ "$1" != connected ]; then
 fi
 shift
 
-# Adds a line to the file `log` of the container, and to that of each mount which takes it.
+# Adds a line to the file `log` of the container, and to that of each volume or mount that takes it.
 write() {
     echo "$SERVICE-$VERSION" >>/tmp/log
-    while read -r _ path _; do
-        case $path in /srv/*) echo "$path" ;; esac
-    done </proc/mounts | sort -u | while read -r path; do
+    {
+        [ "$IMAGE" != declaring ] || echo /srv/declared
+        while read -r _ path _; do
+            case $path in /srv/*) echo "$path" ;; esac
+        done </proc/mounts
+    } | sort -u | while read -r path; do
         [ ! -d "$path" ] || echo "$SERVICE-$VERSION" >>"$path/log"
     done 2>/dev/null
 }

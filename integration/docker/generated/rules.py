@@ -29,8 +29,11 @@ def is_sound_service(project: Project, service: Service) -> bool:
         has_links = any(e.condition == LINKED or e.service == owner.name for e in service.dependencies)
         if has_network_keys or has_links or owner.is_one_shot or owner.replicas != 1 or owner.network_from:
             return False
-    if service.volumes_from and project[service.volumes_from].replicas != 1:
-        return False
+    if service.volumes_from:
+        # Docker fails to copy a tmpfs.
+        has_tmpfs = any(mount.kind == "tmpfs" for mount in project.mounts(service.volumes_from))
+        if has_tmpfs or project[service.volumes_from].replicas != 1:
+            return False
     # A container reports through a network that has a way out.
     if service.networks == ("inner",):
         return False

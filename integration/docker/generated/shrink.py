@@ -99,22 +99,20 @@ async def shrink(
             return None
         return found if found and topics & {topic(subject) for subject in found.values()} else None
 
-    case = up_to(case, difference)
-    level = 0
-    while level < len(groups := list(cuts(case))):
-        tries = {cut(case): cut for cut in groups[level] if cut(case) != case}
+    async def best(case: Case, group: list[Cut]) -> tuple[Case, Difference] | None:
+        tries = {cut(case): cut for cut in group if cut(case) != case}
         results = await asyncio.gather(*map(attempt, tries))
         working = [(smaller, found) for smaller, found in zip(tries, results, strict=True) if found]
-        if not working:
-            level += 1
-            continue
-
-        combined = case
         for smaller, _ in working:
-            combined = tries[smaller](combined)
-        if len(working) > 1 and (found := await attempt(combined)):
-            case, difference, level = up_to(combined, found), found, level + 1
-        else:
-            case, difference = up_to(*working[0]), working[0][1]
-            level += len(working) == 1
+            case = tries[smaller](case)
+        if len(working) > 1 and (found := await attempt(case)):
+            return case, found
+        return working[0] if working else None
+
+    case, before = up_to(case, difference), None
+    while case != before:
+        before = case
+        for level in range(len(list(cuts(case)))):
+            if smaller := await best(case, list(cuts(case))[level]):
+                case, difference = up_to(*smaller), smaller[1]
     return case, difference

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, replace
 
-from .case import Command, Edit, Project, Step
+from .case import COMPLETED, Command, Edit, Project, Step
 
 
 @dataclass(frozen=True)
@@ -14,10 +14,16 @@ class Situation:
     started: frozenset[str] = frozenset()
     # The services whose containers may be older than the files.
     edited: frozenset[str] = frozenset()
+    # The services that an active service waited for to complete, when they were last deployed.
+    jobs: frozenset[str] = frozenset()
 
     def after(self, step: Step) -> "Situation":
         if isinstance(step, Edit):
-            return replace(self, project=self.project.edited(step), edited=self.edited | {step.service})
+            project = self.project.edited(step)
+            is_change = project != self.project and step.field not in ("failures", "is_absent")
+            return replace(
+                self, project=project, edited=self.edited | {step.service} if is_change else self.edited
+            )
         if not isinstance(step, Command):
             return self
 
@@ -26,7 +32,12 @@ class Situation:
         if step.verb in ("up", "run"):
             added = selection - named if step.verb == "run" else selection
             updated = set() if "--no-recreate" in step.flags else added
-            return Situation(self.project, self.created | added, self.started | added, self.edited - updated)
+            jobs = (self.jobs - added) | (
+                added & self.project.awaited(self.project.active(step), [COMPLETED])
+            )
+            return Situation(
+                self.project, self.created | added, self.started | added, self.edited - updated, jobs
+            )
         if step.verb in ("start", "restart"):
             return replace(self, started=self.started | (named & self.created))
         if step.verb == "down":

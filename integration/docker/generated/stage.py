@@ -14,6 +14,7 @@ from .case import NAMES, Command, Crash, Edit, Illness, Project, Step
 from .containers import Containers, Gone
 from .files import HOST_PATHS, MOUNTED_FILES, compose_files
 from .observe import Observation, Unobservable
+from .situation import Situation
 
 CLEANUP = Command("down", ("--volumes", "--remove-orphans"), has_profile=True)
 # These lie below the ephemeral ports, and below those that agents give to tasks.
@@ -43,7 +44,7 @@ class Setting:
     address: str
     # A directory that all hosts see.
     directory: Path
-    # The seconds to wait for the effects of a step on tepui. A command has three times as long.
+    # The seconds to wait for the effects of a step on tepui. A command has five times as long.
     patience: float
 
 
@@ -55,6 +56,7 @@ class Stage:
         self.root = setting.directory / f"case{next(NUMBERS)}"
         self.directory = self.root / self.root.name
         self.ports = {name: next(PORTS) for name in NAMES}
+        self.situation = Situation(project)
         self.last_step: Step | None = None
         # What the commands have printed.
         self.output = ""
@@ -91,7 +93,7 @@ class Stage:
             *self.engine.command, *words, cwd=self.directory, stdin=nothing, stdout=pipe, stderr=pipe
         )
         outputs = asyncio.ensure_future(process.communicate())
-        in_time, _ = await asyncio.wait([outputs], timeout=3 * self.patience)
+        in_time, _ = await asyncio.wait([outputs], timeout=5 * self.patience)
         if not in_time:
             process.kill()
         stdout, stderr = await outputs
@@ -117,10 +119,13 @@ class Stage:
         containers = self.containers
         project = containers.project
         containers.journal = []
-        containers.skipped = deliberate.skipped_on_docker(project, step) if self.engine.is_docker else set()
+        containers.skipped = (
+            deliberate.skipped_on_docker(self.situation, step) if self.engine.is_docker else set()
+        )
+        self.situation = self.situation.after(step)
         is_first, self.last_step = self.last_step is None, step
         if isinstance(step, Edit):
-            containers.project = project.edited(step)
+            containers.project = self.situation.project
             self.write_project()
             return {}
         if isinstance(step, Crash):
