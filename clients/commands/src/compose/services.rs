@@ -28,7 +28,7 @@ use stack::rollout::watch;
 use tokio::time::{Instant, timeout_at};
 
 use super::project::Scope;
-use super::start_order::{Launch, Launched, Starts, is_created};
+use super::start_order::{Launch, Launched, Starts, is_created, restart_with_owners};
 use crate::stack::hooked_tasks::HookedTasks;
 use crate::stack::{ServerFlags, edited_files, interaction};
 
@@ -439,6 +439,7 @@ async fn start(
         launches.retain(|id, _| !blocked.contains_key(*id));
     }
 
+    restart_with_owners(&mut launches, &services.apps);
     let starts = Starts { scope, services, launches, obstacles };
     let mut launched = Box::pin(starts.launch(clients)).await?;
     let mut jobs = services.jobs.clone();

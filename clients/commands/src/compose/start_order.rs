@@ -13,6 +13,7 @@ use command_line::print::{self, visible};
 use compose::stack::{Condition, Need};
 use compose::translate::ids;
 use http::Method;
+use model::docker::NetworkOwner;
 use serde_json::Value;
 use stack::Clients;
 use stack::logic::health::target::{Target, Wait};
@@ -33,16 +34,35 @@ const END: &str = "the end";
 pub(super) enum Launch {
     Change(Value),
     Restart,
+    /// It restarts with the app whose network it uses.
+    WithOwner,
 }
 
 impl Launch {
-    async fn send(&self, marathon: &Marathon, app: &App) -> anyhow::Result<Accepted> {
+    async fn send(&self, marathon: &Marathon, app: &App) -> anyhow::Result<Option<Accepted>> {
         match self {
-            Launch::Change(change) => put(marathon, app, change).await,
+            Launch::Change(change) => put(marathon, app, change).await.map(Some),
             Launch::Restart => {
                 let path = format!("{}/restart?{QUERY}", app_path(&PathId::new(&app.id)));
-                Ok(marathon.send(Method::POST, &path, None).await?)
+                Ok(Some(marathon.send(Method::POST, &path, None).await?))
             }
+            Launch::WithOwner => Ok(None),
+        }
+    }
+}
+
+/// Takes back the restart of each running app whose network's owner is launched, which restarts it anyway.
+pub(super) fn restart_with_owners(launches: &mut BTreeMap<&str, Launch>, apps: &[WithJson<App>]) {
+    for app in apps.iter().filter(|app| !app.tasks.is_empty()) {
+        let definition = Definition::of_app(&app.json);
+        let parameters = definition.parameters().iter();
+        let owner = NetworkOwner::find(
+            parameters.map(|parameter| (parameter.key.as_str(), parameter.value.as_str())),
+        );
+        if owner.is_some_and(|owner| launches.contains_key(owner.app.as_str()))
+            && let Some(launch @ Launch::Restart) = launches.get_mut(app.id.as_str())
+        {
+            *launch = Launch::WithOwner;
         }
     }
 }
@@ -155,12 +175,11 @@ impl Starts<'_> {
         let conducted = Box::pin(conductor.run(self.graph(), &mut watch)).await?;
 
         let mut launched = Launched::default();
-        for (id, version) in conducted.started {
-            launched.versions.extend(version.map(|version| (id, version)));
+        for (id, version) in &conducted.started {
+            launched.versions.extend(version.clone().map(|version| (id.clone(), version)));
         }
-        for app in
-            tiers(&self.services.apps).concat().iter().filter(|app| launched.versions.contains_key(&app.id))
-        {
+        let is_launched = |id: &str| self.launches.contains_key(id) && conducted.started.contains_key(id);
+        for app in tiers(&self.services.apps).concat().iter().filter(|app| is_launched(&app.id)) {
             if conducted.running.contains(&app.id) {
                 print::note(format_args!("{}: started", visible(&app.id)));
             } else if conducted.is_aborted {
@@ -206,7 +225,7 @@ impl Launcher<'_> {
                         print::note(format_args!("{}: is being started nevertheless", visible(id)));
                     }
                 })?;
-                version = Some(accepted.version);
+                version = accepted.map(|accepted| accepted.version);
             }
             started.insert(id, version);
         }
@@ -310,5 +329,25 @@ mod tests {
     #[test]
     fn a_job_that_was_only_created_runs() {
         assert_eq!(graph(&json!({CREATED_LABEL: "true"}))[3], "shop-migrate Run /shop/db:Ready");
+    }
+
+    #[test]
+    fn a_running_app_restarts_only_with_the_owner_of_its_network() {
+        let app = |id: &str, owner: &str, tasks: Value| {
+            let docker = json!({"parameters": [{"key": "network-of", "value": owner}]});
+            json!({"id": id, "container": {"docker": docker}, "tasks": tasks})
+        };
+        let apps: Vec<WithJson<App>> = client::view(&json!([
+            app("/running", "/vpn:healthy", json!([{"state": "TASK_RUNNING"}])),
+            app("/exited", "/vpn", json!([])),
+            app("/elsewhere", "/untouched", json!([{"state": "TASK_RUNNING"}])),
+        ]));
+        let mut launches =
+            BTreeMap::from(["/vpn", "/running", "/exited", "/elsewhere"].map(|id| (id, Launch::Restart)));
+
+        restart_with_owners(&mut launches, &apps);
+
+        launches.retain(|_, launch| matches!(launch, Launch::WithOwner));
+        assert_eq!(Vec::from_iter(launches.into_keys()), ["/running"]);
     }
 }
