@@ -77,6 +77,8 @@ class Containers:
         self.held: set[str] = set()
         # The one-shot services that exit at once in this step, and leave no trace.
         self.skipped: set[str] = set()
+        # The services whose last container has exited by itself with 0.
+        self.succeeded: set[str] = set()
         # Counts every change, to tell whether one has overlapped with an observation.
         self.changes = 0
         self.tasks: set[asyncio.Task[None]] = set()
@@ -160,7 +162,10 @@ class Containers:
         await container.ask("write")
         if container.role == "one-off":
             await self.finish(container, code)
-        elif service.is_one_shot:
+            return
+
+        self.succeeded.discard(service.name)
+        if service.is_one_shot:
             await self.work(service.name)
             await self.finish(container, int(len(self.entries("failed", service.name)) < service.failures))
         else:
@@ -184,6 +189,11 @@ class Containers:
     async def finish(self, container: Container, code: int) -> None:
         files = tuple(await container.files())
         self.note(Entry("failed" if code else "completed", container, files=files))
+        self.exit(container, code)
+
+    def exit(self, container: Container, code: int) -> None:
+        if container.role == "service" and code == 0:
+            self.succeeded.add(container.service)
         container.exit(code)
 
     async def stop(self, container: Container) -> None:

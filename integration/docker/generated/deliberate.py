@@ -53,12 +53,13 @@ def with_skipped_hooks(project: Project, step: Step, journal: list[Entry]) -> li
 
 
 @listed_as("one-shot services")
-def skipped_on_docker(situation: Situation, step: Step) -> set[str]:
+def skipped_on_docker(situation: Situation, step: Step, succeeded: set[str]) -> set[str]:
     """The one-shot services that Docker runs again, and that must leave no trace there."""
     if isinstance(step, Command) and step.verb in ("start", "restart"):
         return set(situation.jobs - set(step.services))
     if isinstance(step, Command) and step.verb == "run":
-        return set(situation.jobs & situation.created & situation.after(step).jobs)
+        finished = {name for name in succeeded & situation.started if not situation.project[name].has_port}
+        return finished | (situation.jobs & situation.after(step).jobs)
     return set()
 
 

@@ -14,7 +14,8 @@ class Situation:
     started: frozenset[str] = frozenset()
     # The services whose containers may be older than the files.
     edited: frozenset[str] = frozenset()
-    # The services that an active service waited for to complete, when they were last deployed.
+    # The services that are deployed as jobs: an active service waits for their end, or once did and they
+    # never restart.
     jobs: frozenset[str] = frozenset()
 
     def after(self, step: Step) -> "Situation":
@@ -32,9 +33,8 @@ class Situation:
         if step.verb in ("up", "run"):
             added = selection - named if step.verb == "run" else selection
             updated = set() if "--no-recreate" in step.flags else added
-            jobs = (self.jobs - added) | (
-                added & self.project.awaited(self.project.active(step), [COMPLETED])
-            )
+            staying = {name for name in self.jobs if name not in added or self.project[name].restart == "no"}
+            jobs = frozenset(staying | (added & self.project.awaited(self.project.active(step), [COMPLETED])))
             return Situation(
                 self.project, self.created | added, self.started | added, self.edited - updated, jobs
             )
@@ -44,5 +44,7 @@ class Situation:
             removed = {
                 name for name in self.project.services if self.project.with_dependencies([name]) & named
             }
-            return replace(self, created=self.created - removed, started=self.started - removed)
+            return Situation(
+                self.project, self.created - removed, self.started - removed, self.edited, self.jobs - removed
+            )
         return replace(self, started=self.started - named)

@@ -120,7 +120,9 @@ class Stage:
         project = containers.project
         containers.journal = []
         containers.skipped = (
-            deliberate.skipped_on_docker(self.situation, step) if self.engine.is_docker else set()
+            deliberate.skipped_on_docker(self.situation, step, containers.succeeded)
+            if self.engine.is_docker
+            else set()
         )
         self.situation = self.situation.after(step)
         is_first, self.last_step = self.last_step is None, step
@@ -130,7 +132,7 @@ class Stage:
             return {}
         if isinstance(step, Crash):
             for container in containers.of(step.service):
-                container.exit(step.code)
+                containers.exit(container, step.code)
             return {}
         if isinstance(step, Illness):
             return await self.sicken(step.service)
