@@ -10,7 +10,7 @@ STEPS=()
 # Each repeats, at more length, what a test in CI checks.
 LONG_TESTS='package(integration) and (
     test(/^system::(chaos::no_work_|many_tasks::|team_console::)/)
-    or test(/^system::docker::(binds::|shop::|networks_and_mounts::|crashes_edits_)/)
+    or test(/^system::docker::(binds::|shop::|networks_and_mounts::|crashes_edits_|generated::many_)/)
     or test(/^system::encryption::encryption_survives_/)
     or test(/^system::neighbours::full_disk::/)
     or test(/^system::rolling_upgrade::.*_behind_the_gateway_/)

@@ -1,11 +1,12 @@
 //! The differential test: the scenarios in `integration/docker` run on Debian's Docker and on `tepui server --agent` at
-//! the same time, and must observe the same. Only the lines of `differences.txt` may differ.
+//! the same time, and must observe the same. Only what `differences.txt` lists may differ.
 //!
 //! Docker is unpacked into `target/`, and runs only in a sandbox. `NETWORK_SEED` and `NETWORK_SEEDS` choose the random
 //! networks: `make test-applications` compares 3 projects, and `make soak` 40.
 
 mod addresses;
 mod binds;
+mod generated;
 mod images;
 mod networks_and_mounts;
 mod one_host;
