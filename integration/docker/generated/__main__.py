@@ -32,7 +32,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument(
         "--patience", type=float, default=60, help="seconds to wait for the effects of a step"
     )
-    parser.add_argument("--parallel", type=int, default=6, help="cases at a time")
+    parser.add_argument("--parallel", type=int, default=4, help="cases at a time")
     parser.add_argument("--shrink", type=float, default=300, help="seconds to spend on shrinking")
     parser.add_argument("--without", choices=OPTIONAL_KEYS, action="append", default=[])
     return parser.parse_args()

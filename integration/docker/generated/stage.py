@@ -100,9 +100,16 @@ class Stage:
         return process.returncode if in_time else None, stdout.decode(), stderr.decode()
 
     async def states(self) -> list[tuple[str, str]]:
-        code, stdout, stderr = await self.compose(["ps", "--format", "json"])
-        if code != 0:
-            raise Unobservable(f"`ps` has ended with {code} on {self.engine.name}: {stderr}")
+        stdout = stderr = ""
+
+        # On a starved host, the client may give up before the server answers.
+        async def has_answered() -> bool:
+            nonlocal stdout, stderr
+            code, stdout, stderr = await self.compose(["ps", "--format", "json"])
+            return code == 0
+
+        if not await self.until(has_answered):
+            raise Unobservable(f"`ps` fails on {self.engine.name}: {stderr}")
         return observe.listed(stdout)
 
     async def until(self, condition: Callable[[], Awaitable[bool]], longest_pause: float = 2) -> bool:
