@@ -252,12 +252,14 @@ fn failing_health_check_holds_back_only_the_services_that_wait_for_it() {
         assert_contains(&output, &["/shop/db: it is unhealthy"]);
     }
 
+    // Whether a failed `up` gets as far as `admin` depends on how soon `db` fails.
+    compose("up -d admin");
     compose("stop");
     // The second time, `db` runs already. Without the files, the conditions come from the deployed apps.
     for command in ["start", "-p shop start"] {
         let output = cluster.in_project(&format!("! tepui compose {command}"));
         assert_contains(&output, &["/shop/db: it is unhealthy", "/shop/web: left as it was"]);
-        assert_eq!(running(), "db\nproxy");
+        assert_eq!(running(), "admin\ndb\nproxy");
     }
 
     for command in ["down web", "up -d admin proxy", "stop", "start", "restart", "run -T proxy true"] {
