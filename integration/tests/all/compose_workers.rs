@@ -14,6 +14,7 @@ services:
   script: {<<: *common, command: [sh, -c, 'echo begun; exit 1']}
   killed: {<<: *common, command: [sh, -c, 'echo begun; kill -KILL $$$$']}
   server: {<<: *common, command: [sh, -c, 'echo begun; exit 1'], expose: [80]}
+  pair: {<<: *common, command: [sh, -c, 'echo begun; until rm /die; do sleep 0.2; done 2>&-; exit 1'], scale: 2}
 ";
 
 #[test]
@@ -31,11 +32,20 @@ fn only_a_script_that_exits_by_itself_stays_down() {
     let runs = |service: &str| compose("logs", service).stdout.matches("begun").count();
 
     fs::write(&file, &project).or_fail("compose.yaml");
-    assert_contains(&compose("up", "-d").stderr, &["no restart policy for killed, script:"]);
+    assert_contains(&compose("up", "-d").stderr, &["no restart policy for killed, pair, script:"]);
     eventually("the others have restarted twice", || {
         (runs("killed") > 2 && runs("server") > 2).then_some(())
     });
     assert_eq!(runs("script"), 1);
+
+    dev.start_stack_command(&["compose", "exec", &master, "-T", "pair", "touch", "/die"]).wait().expect(0);
+    let pair = |state: &str| {
+        let rows = compose("ps", "-a").stdout;
+        rows.lines().filter(|row| row.starts_with("pair-") && row.contains(state)).count()
+    };
+    eventually("a replica has exited", || (pair("Exited") == 1).then_some(()));
+    compose("start", "pair").expect(0);
+    eventually("it runs again", || (pair("Up") == 2).then_some(()));
 
     fs::write(&file, project.replace("32m", "32")).or_fail("compose.yaml");
     assert_contains(&compose("up", "-d").expect(1).stderr, &["below the minimum"]);

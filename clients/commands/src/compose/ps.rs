@@ -136,7 +136,7 @@ fn health(app: &WithJson<App>, instance: &Instance) -> &'static str {
     }
 }
 
-/// One row for each instance of an app, and one more if the app lacks instances, has finished or is stopped.
+/// One row for each instance of an app, running or finished, and one more if the app lacks instances or is stopped.
 pub(super) fn app_rows(scope: &Scope, app: &WithJson<App>) -> Vec<Row> {
     let failure = app.last_task_failure.as_ref().filter(|failure| app.is_current(&failure.version));
     let last_exit = failure.map(|failure| parse_code(&failure.message).unwrap_or(1));
@@ -153,7 +153,8 @@ pub(super) fn app_rows(scope: &Scope, app: &WithJson<App>) -> Vec<Row> {
             None => base,
         });
     } else if progress.finished > 0 {
-        rows.push(base.exited(&progress.exit_message, progress.failed > 0));
+        let row = base.exited(&progress.exit_message, progress.failed > 0);
+        rows.extend((0..progress.finished).map(|_| row.clone()));
     } else if rows.is_empty() && (stopped_count(app).is_some() || stop_change(app).is_none()) {
         let status = if stopped_count(app).is_some() { "Stopped" } else { "Scaled to 0" };
         rows.push(Row { state: "exited", status: status.to_owned(), last_exit: None, ..base });
@@ -424,6 +425,10 @@ mod tests {
                 "Exited (1)",
             ),
             (json!({"instances": 0, "labels": {STOPPED_LABEL: "2"}}), "Stopped"),
+            (
+                json!({"instances": 2, "progress": AppProgress { finished: 2, ..AppProgress::default() }}),
+                "Exited (0)Exited (0)",
+            ),
             (json!({"instances": 0}), "Scaled to 0"),
         ] {
             let rows = app_rows(&Scope::default(), &client::view(&app));

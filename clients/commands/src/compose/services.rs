@@ -311,8 +311,10 @@ fn launch_of(scope: &Scope, app: &App, edited: Option<&BTreeMap<String, Value>>)
     }
     // An app that could be stopped is not scaled to 0.
     if stop_change(app).is_some() {
-        let needs_restart = app.instances > 0 && (restarts || app.tasks.is_empty());
-        return needs_restart.then_some(Launch::Restart);
+        if app.instances > 0 && (restarts || app.tasks.is_empty()) {
+            return Some(Launch::Restart);
+        }
+        return (app.progress.finished > 0).then_some(Launch::Exited);
     }
     // A restart scales an app up from 0 only if its service is named.
     let may_scale_up = !restarts || scope.is_named(&app.id);

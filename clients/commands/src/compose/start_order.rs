@@ -34,6 +34,8 @@ const END: &str = "the end";
 pub(super) enum Launch {
     Change(Value),
     Restart,
+    /// Only the replicas that have exited start again.
+    Exited,
     /// It restarts with the app whose network it uses.
     WithOwner,
 }
@@ -46,6 +48,7 @@ impl Launch {
                 let path = format!("{}/restart?{QUERY}", app_path(&PathId::new(&app.id)));
                 Ok(Some(marathon.send(Method::POST, &path, None).await?))
             }
+            Launch::Exited => stack::rollout::relaunch(marathon, &app.id).await.map(|()| None),
             Launch::WithOwner => Ok(None),
         }
     }

@@ -253,7 +253,7 @@ async fn deploy(marathon: &Marathon, plan: &Plan, steps: &[Step<'_>]) -> anyhow:
 }
 
 /// Resets an app's launch delay, which makes Marathon launch it again.
-async fn relaunch(marathon: &Marathon, id: &str) -> anyhow::Result<()> {
+pub async fn relaunch(marathon: &Marathon, id: &str) -> anyhow::Result<()> {
     let response = marathon.0.send(Method::DELETE, &format!("/v2/queue{}/delay", escape(id)), None).await?;
     match response.status.as_u16() {
         // With 404 it has been launched meanwhile.
