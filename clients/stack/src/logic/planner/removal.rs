@@ -45,6 +45,8 @@ impl Stop {
 
 #[derive(Debug, Default)]
 pub struct Removal {
+    /// The volumes of the workloads that stay.
+    pub still_mounted: BTreeSet<String>,
     /// In the order of their deletion.
     pub deleted: Vec<Key>,
     /// Resident apps and pods, whose deletion would destroy their volumes.
@@ -120,6 +122,7 @@ impl Removal {
             let removed_paths = state.volumes.iter().flatten().filter(is_removed);
             self.volumes.extend(removed_paths.map(|path| PlacedVolume::new(path, state)));
         }
+        self.still_mounted = mounted;
     }
 
     /// Names the anonymous volumes that can't go to the trash. A new service of that name would wait for them.
@@ -131,6 +134,8 @@ impl Removal {
             {
                 self.remarks.push(if record.is_lost() {
                     format!("{}; {}", record.loss(), record.loss_remedy(None))
+                } else if self.still_mounted.contains(path) {
+                    format!("volume {path} stays, since another service mounts it")
                 } else {
                     format!("volume {path} stays on {host}; delete the stack again when that is back, or run `tepui volume forget {id}`")
                 });
