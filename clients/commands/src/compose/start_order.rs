@@ -54,15 +54,16 @@ impl Launch {
     }
 }
 
+fn network_owner(app: &WithJson<App>) -> Option<NetworkOwner> {
+    let definition = Definition::of_app(&app.json);
+    let parameters = definition.parameters().iter();
+    NetworkOwner::find(parameters.map(|parameter| (parameter.key.as_str(), parameter.value.as_str())))
+}
+
 /// Takes back the restart of each running app whose network's owner is launched, which restarts it anyway.
 pub(super) fn restart_with_owners(launches: &mut BTreeMap<&str, Launch>, apps: &[WithJson<App>]) {
     for app in apps.iter().filter(|app| !app.tasks.is_empty()) {
-        let definition = Definition::of_app(&app.json);
-        let parameters = definition.parameters().iter();
-        let owner = NetworkOwner::find(
-            parameters.map(|parameter| (parameter.key.as_str(), parameter.value.as_str())),
-        );
-        if owner.is_some_and(|owner| launches.contains_key(owner.app.as_str()))
+        if network_owner(app).is_some_and(|owner| launches.contains_key(owner.app.as_str()))
             && let Some(launch @ Launch::Restart) = launches.get_mut(app.id.as_str())
         {
             *launch = Launch::WithOwner;
@@ -134,6 +135,14 @@ impl Starts<'_> {
                     let condition = if is_started { Condition::Started } else { Condition::Ready };
                     needs.push(Need { id: other.to_owned(), condition, is_required: true });
                 }
+            }
+
+            // A running owner may wait for a port that only this app opens. Their agent keeps the order anyway.
+            let is_running = |id: &str| {
+                !self.launches.contains_key(id) && self.app(id).is_some_and(|owner| owner.tasks_running > 0)
+            };
+            if let Some(owner) = network_owner(app).filter(|owner| is_running(&owner.app)) {
+                needs.retain(|need| need.id != owner.app || need.condition != Condition::Started);
             }
         }
 
