@@ -110,7 +110,7 @@ fn a_bound_container_is_disconnected_and_stopped_when_its_network_owner_exits() 
 
     end(&world, owner_keeper);
     // The lowest bit says that the interface is up.
-    assert_eq!(finish(&world, guest), "0x1003\n0x1002\n");
+    assert_eq!(finish(&world, guest), "0x1003\n0x2\n");
 }
 
 #[test]
