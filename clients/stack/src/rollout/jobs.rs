@@ -272,6 +272,8 @@ pub async fn wait_for_end(
                 note_change(format!("runs on {host}"));
                 None
             }
+            // A launch that never started is repeated without having failed.
+            "waiting" if run.attempts == 0 => None,
             "waiting" => {
                 note_change(format!("is being retried: {}", run.message));
                 None
