@@ -146,7 +146,7 @@ impl Starts<'_> {
             }
         }
 
-        // What isn't launched needs nobody's health. But a job that doesn't run leaves its conditions to its dependents.
+        // An app that isn't launched waits for no health check. A job that doesn't run passes its conditions on.
         let is_one_shot = self.job(id).is_some_and(|job| !Definition::of_job(job).is_scheduled_service());
         if !is_one_shot && !self.launches.contains_key(id) {
             needs.iter_mut().for_each(|need| need.condition = Condition::Started);

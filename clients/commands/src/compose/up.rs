@@ -152,7 +152,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         decisive: match matches.get_one::<String>("exit_code_from") {
             Some(service) => Decisive::Service(service.clone()),
             None if awaits_failure || matches.get_flag("abort_on_container_exit") => Decisive::All,
-            None => Decisive::Nobody,
+            None => Decisive::None,
         },
         wait: if matches.get_flag("wait") { Wait::Works } else { Wait::Running },
         timeout: matches.get_one::<Duration>("wait_timeout").copied().filter(|timeout| !timeout.is_zero()),
@@ -173,7 +173,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         Decisive::Service(service) => (End::FirstExit, Scope::load(vec![service.clone()], options)?),
         Decisive::All if awaits_failure => (End::FirstFailure, scope.clone()),
         Decisive::All => (End::FirstExit, scope.clone().without_steps()),
-        Decisive::Nobody => (End::LastExit, scope.clone()),
+        Decisive::None => (End::LastExit, scope.clone()),
     };
 
     if end != End::LastExit {

@@ -18,7 +18,7 @@ const NO_RESTART: &str = "no";
 #[derive(Clone, Debug, Default)]
 pub enum Decisive {
     #[default]
-    Nobody,
+    None,
     Service(String),
     All,
 }
@@ -26,7 +26,7 @@ pub enum Decisive {
 impl Decisive {
     fn has(&self, service: &str) -> bool {
         match self {
-            Decisive::Nobody => false,
+            Decisive::None => false,
             Decisive::Service(name) => name == service,
             Decisive::All => true,
         }

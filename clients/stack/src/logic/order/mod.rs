@@ -234,7 +234,7 @@ impl Order {
         self.await_needed(effects);
     }
 
-    /// Whether nothing is left to do or to wait for. Apps that nobody needs may still be starting.
+    /// Whether nothing is left to do or to wait for. Apps without dependents may still be starting.
     pub fn is_finished(&self) -> bool {
         self.nodes.iter().all(|node| {
             let is_busy = node.is_pending() || node.stage == Stage::Sending || node.is_running_job();

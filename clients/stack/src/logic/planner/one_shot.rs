@@ -260,7 +260,7 @@ volumes: {data: {}}";
     }
 
     #[test]
-    fn other_data_also_repeats_a_finished_service_that_nobody_waits_for() {
+    fn other_data_also_repeats_a_finished_service_without_dependents() {
         let version = model::time::format_millis(0);
         let mut cluster = running();
         cluster.facts.record.replaced_data.insert("/shop/data".to_owned(), 1.0);

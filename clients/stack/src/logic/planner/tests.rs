@@ -200,7 +200,7 @@ fn unchanged_project_needs_one_translation_and_one_dry_run() {
 }
 
 #[test]
-fn a_deploy_names_its_new_workers_that_nobody_depends_on() {
+fn a_deploy_names_its_new_workers_without_dependents() {
     let yaml =
         "services: {db: {image: a}, mail: {image: a, depends_on: [db]}, web: {image: a, expose: [80]}}";
     let named = |mut cluster: Cluster| -> Vec<String> {
