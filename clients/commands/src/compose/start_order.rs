@@ -344,6 +344,37 @@ mod tests {
     }
 
     #[test]
+    fn an_app_does_not_wait_for_the_start_of_its_running_network_owner() {
+        let scope = Scope::of_stack("shop");
+        // Whether the owner runs, whether it is launched, and the dependencies that only have to be started.
+        for (is_running, is_launched, started, expected) in [
+            (true, false, "/shop/db,/shop/vpn", "/shop/db"),
+            (false, false, "/shop/db,/shop/vpn", "/shop/db /shop/vpn"),
+            (true, true, "/shop/db,/shop/vpn", "/shop/db /shop/vpn"),
+            (true, false, "/shop/db", "/shop/db /shop/vpn"),
+        ] {
+            let docker = json!({"parameters": [{"key": "network-of", "value": "/shop/vpn"}]});
+            let apps = client::view(&json!([
+                {"id": "/shop/db", "tasksRunning": 1},
+                {"id": "/shop/vpn", "tasksRunning": u8::from(is_running)},
+                {
+                    "id": "/shop/web", "container": {"docker": docker}, "labels": {STARTED_LABEL: started},
+                    "dependencies": ["/shop/db", "/shop/vpn"],
+                },
+            ]));
+            let services = Services { apps, jobs: Vec::new() };
+            let mut launches = BTreeMap::from([("/shop/web", Launch::Restart)]);
+            if is_launched {
+                launches.insert("/shop/vpn", Launch::Restart);
+            }
+            let starts = Starts { scope: &scope, services: &services, launches, obstacles: BTreeMap::new() };
+
+            let awaited = Vec::from_iter(starts.needs("/shop/web").into_iter().map(|need| need.id));
+            assert_eq!(awaited.join(" "), expected, "{is_running} {is_launched} {started}");
+        }
+    }
+
+    #[test]
     fn a_running_app_restarts_only_with_the_owner_of_its_network() {
         let app = |id: &str, owner: &str, tasks: Value| {
             let docker = json!({"parameters": [{"key": "network-of", "value": owner}]});

@@ -66,7 +66,7 @@ fn an_old_version_never_runs_beside_its_migration() {
         await_log(&format!("stop 1 begin {version}"));
         user.run("tepui status");
         user.run("kill -INT $(cat pid)");
-        deploy.wait().expect(130);
+        assert_contains(&deploy.wait().expect(130).stderr, &["if you interrupt this, it stays down"]);
     };
 
     assert_eq!(user.run("cd shop; tepui compose create >&2 && tepui compose ps -q"), "");

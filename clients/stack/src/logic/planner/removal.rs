@@ -299,6 +299,7 @@ pub fn label_external_volumes(stack: &mut Stack) {
 #[cfg(test)]
 mod tests {
     use model::overview::VolumeRow;
+    use model::volumes::Presence;
     use serde_json::{Value, json};
 
     use super::*;
@@ -341,6 +342,34 @@ mod tests {
         assert_eq!(removal.remarks, remarks);
         assert_eq!(Vec::from_iter(removal.left), ["/shop/unrelated"]);
         assert_eq!(Vec::from_iter(plan(json!([]), false).left), ["/shop/files"]);
+    }
+
+    #[test]
+    fn a_borrowed_volume_is_not_taken_for_one_on_a_dead_host() {
+        let snapshot = snapshot(json!([
+            {"id": "/shop/data", "container": mounts(&["shop/anon.data_lent.1", "shop/anon.data_far.1"])},
+            {"id": "/shop/web", "container": mounts(&["shop/anon.data_lent.1"])},
+        ]));
+        let keys = vec![Key::new(Kind::App, "/shop/data")];
+        let selection = Selection { keys, stack: &stack(json!([])), is_stack_kept: true, destroys: false };
+        let records =
+            [("/shop/anon.data_lent.1", "a1"), ("/shop/anon.data_far.1", "dead")].map(|(path, host)| {
+                VolumeRecord {
+                    path: path.to_owned(),
+                    agent_id: host.to_owned(),
+                    host: host.to_owned(),
+                    state: Presence::Present,
+                    ..VolumeRecord::default()
+                }
+            });
+
+        let mut removal = Removal::plan(&selection, &snapshot, &[agent("a1", 64, &[&records[0].path])]);
+        removal.note_unreachable(records.iter());
+
+        assert!(removal.volumes.is_empty(), "{removal:?}");
+        let [lent, far] = &removal.remarks[..] else { panic!("{removal:?}") };
+        assert_eq!(lent, "volume /shop/anon.data_lent.1 stays, since another service mounts it");
+        assert!(far.starts_with("volume /shop/anon.data_far.1 stays on dead;"), "{far}");
     }
 
     #[test]
