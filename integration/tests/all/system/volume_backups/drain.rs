@@ -22,10 +22,17 @@ pub fn pull_before_stopping(cluster: &Cluster) {
     let web = json!({"image": IMAGE, "command": "sleep 9999", "mem_limit": "32m", "stop_signal": "SIGKILL"});
     let mut db = web.clone();
     db["volumes"] = json!(["data:/data"]);
-    let stack = json!({"name": "site", "services": {"web": web, "db": db}, "volumes": {"data": {}}});
+    let mut migrate = db.clone();
+    migrate["command"] = json!("true");
+    db["depends_on"] = json!({"migrate": {"condition": "service_completed_successfully"}});
+    let services = json!({"web": web, "db": db, "migrate": migrate});
+    let stack = json!({"name": "site", "services": services, "volumes": {"data": {}}});
+    let migrates = || cluster.run("tepui apply -f site 2>&1").contains("migrate: succeeded");
     cluster.run(&format!("mkdir site && tepui image push oci:image {IMAGE}"));
     cluster.write("site/compose.yaml", &stack.to_string());
-    cluster.run("tepui agents deactivate a0 && tepui apply -f site && tepui agents reactivate a0");
+    cluster.run("tepui agents deactivate a0");
+    assert!(migrates());
+    cluster.run("tepui agents reactivate a0");
     let before = running(cluster, "id");
 
     cluster.set_image_policy(0, "reject");
@@ -42,4 +49,5 @@ pub fn pull_before_stopping(cluster: &Cluster) {
     cluster.run("tepui volume move /site/data a0 && tepui agents drain a1 --wait");
     eventually("both services have moved", || (running(cluster, "host") == ["a0", "a0"]).then_some(()));
     cluster.run("tepui agents reactivate a1");
+    assert!(!migrates(), "a move gives the volume no other data");
 }
