@@ -219,6 +219,16 @@ mod tests {
     }
 
     #[test]
+    fn a_service_for_swarm_restarts_after_a_failure() {
+        for deploy in
+            ["update_config: {parallelism: 2}", "placement: {max_replicas_per_node: 1}", "mode: global"]
+        {
+            let app = translate(&format!("deploy: {{{deploy}}}"), Some(ImageInfo::default()), None);
+            assert_eq!((app.label(RESTART_LABEL), has_label(&app)), (Some("on-failure"), false), "{deploy}");
+        }
+    }
+
+    #[test]
     fn expose_or_healthcheck_in_the_image_makes_a_server() {
         let check = ImageHealthcheck { test: vec!["CMD".into(), "x".into()], ..ImageHealthcheck::default() };
         for image in [

@@ -15,7 +15,7 @@ pub const IMAGE: &str = "tepui.internal/ledger:1";
 /// The volume to which the steady client writes.
 pub const VOLUME: &str = "/ledger/data";
 /// Prefix of the ids of the tasks that must keep running. Features have their own tasks at other paths.
-const STEADY_TASKS: [&str; 3] = ["earlier_", "ledger_", "shop_"];
+const STEADY_TASKS: [&str; 4] = ["earlier_", "ledger_", "plain_", "shop_"];
 const COMPOSE_FILE: &str = "services:
   db:
     image: IMAGE
@@ -59,6 +59,10 @@ networks:
   fixed: {ipam: {config: [{subnet: 172.28.0.0/24}]}}
   front:
   back: {internal: true}
+";
+/// The release takes this service for one of Swarm, and restarts it after a failure. This version does neither.
+const PLAIN_FILE: &str = "services:
+  script: {image: IMAGE, command: sleep 9999, stop_signal: SIGKILL, mem_limit: 32m, deploy: {replicas: 1}}
 ";
 
 /// The native app `/shop/web` behind the ingress, and the stack `ledger` with a service on each agent.
@@ -105,6 +109,7 @@ impl<'a> Workloads<'a> {
         busybox().layer(layer).write(&cluster.site.user.path("image"));
         cluster.run(&format!("tepui image push oci:image {IMAGE}"));
         apply_stack(cluster, "ledger", COMPOSE_FILE);
+        apply_stack(cluster, "plain", PLAIN_FILE);
         cluster.run("echo key >key; chmod 600 key");
         apply_stack(cluster, "earlier", EARLIER_FILE);
         cluster.run(
@@ -121,7 +126,7 @@ impl<'a> Workloads<'a> {
             }
         }
         let tasks = steady_tasks(&cluster.run("tepui ps --quiet"));
-        assert_eq!(tasks.len(), 5, "{tasks:?}");
+        assert_eq!(tasks.len(), 6, "{tasks:?}");
         Workloads { shop, tasks, writes: 0 }
     }
 
@@ -185,5 +190,16 @@ impl<'a> Workloads<'a> {
         assert_eq!(tasks.difference(&self.tasks).count(), 4, "{tasks:?}");
         self.assert_has_all_writes(cluster);
         self.shop.assert_restarts_with_its_data(&cluster.servers[0]);
+        assert_policy_stays_until_up(cluster);
     }
+}
+
+fn assert_policy_stays_until_up(cluster: &Cluster<'_>) {
+    let is_worker = || cluster.run("tepui app show /plain/script --json").contains("tepui.stack.worker");
+    cluster.run("tepui compose -f plain restart");
+    assert!(!is_worker());
+
+    cluster.site.user.try_run("tepui diff -f plain").expect(1);
+    cluster.run("tepui compose -f plain up -d");
+    assert!(is_worker());
 }
