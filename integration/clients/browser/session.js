@@ -50,6 +50,7 @@ const reportPage = async (folder, page, name) => {
     const { violations } = await page.evaluate(() => axe.run(document, { runOnly: ["wcag2a", "wcag2aa"] }));
     faults.push(...violations.map(one => `${one.id}: ${one.nodes[0].html}`), ...await layoutFaults(page, part), ...await wordingFaults(page));
     texts.push(await page.innerText("main"));
+    report("inspected", { part });
   };
 
   await inspect(name);
