@@ -37,14 +37,14 @@ volumes:
 const EARLIER_FILE: &str = "services:
   tool:
     image: IMAGE
-    command: sleep 1000${EDIT:-}
+    command: sleep 9999${EDIT:-}
     volumes: ['../key:/key', '/etc:/host:ro']
     healthcheck: {test: 'true', interval: 1s}
     networks: {fixed: {ipv4_address: 172.28.0.9}}
     deploy: {resources: {limits: {memory: 64M}}}
   worker:
     image: IMAGE
-    command: sleep 1000${EDIT:-}
+    command: sleep 9999${EDIT:-}
     stop_grace_period: 1s
     stdin_open: true
     restart: always
