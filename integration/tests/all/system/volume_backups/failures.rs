@@ -24,8 +24,8 @@ fn failures_leave_the_app_running_and_teams_see_only_their_backups() {
     let mut cluster = Cluster::start(Backend::Rest);
     let timeout = format!("{}s", testkit::timeout_secs(CHECK_TIMEOUT_SECS).as_secs());
     let check = json!({"test": "echo >>/data/checks", "interval": "1s", "timeout": timeout, "retries": 2});
-    // With `deploy`, an unhealthy instance is killed.
-    writer::deploy(&cluster, json!({"healthcheck": check, "deploy": {"replicas": 1}}));
+    // With `update_config`, an unhealthy instance is killed.
+    writer::deploy(&cluster, json!({"healthcheck": check, "deploy": {"update_config": {"parallelism": 1}}}));
     let log = writer::wait_for_writes(&cluster, 0);
     let failures: [fn(&mut Cluster); 7] = [
         pause_beyond_health_checks,
