@@ -9,6 +9,7 @@ use http::Method;
 use serde_json::json;
 
 use super::deployment::{Change, ChangeOptions};
+use super::update::fetch_changeable;
 use super::{app_argument, app_or_service, definition};
 
 pub(super) use super::restart::FLAGS;
@@ -27,8 +28,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let count = matches.get_one::<String>("count").map_or("", String::as_str);
     let count = definition::count("instances", count)?;
     run_async(async {
-        // PUT would create a missing app.
-        marathon.app(&id).await?;
+        fetch_changeable(&marathon, &id).await?;
         let path = format!("{}{}", app_path(&id), options.query());
         let answer = marathon.send(Method::PUT, &path, Some(&json!({"instances": count}))).await?;
         Change::of(answer).finish_apps(&marathon, options, &[id]).await

@@ -76,6 +76,15 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     execute(flags, &id, update, flags.typed::<UpdateFlags>().pull.get()?, &file_commit(matches))
 }
 
+/// Fails for a missing app, which a PUT would create, and for one that a deploy has stopped for a migration.
+pub(super) async fn fetch_changeable(marathon: &Marathon, id: &PathId) -> anyhow::Result<WithJson<App>> {
+    let app = marathon.app(id).await?;
+    if let Some(refusal) = client::stack_apps::refuse_start(&app) {
+        anyhow::bail!(visible(&refusal));
+    }
+    Ok(app)
+}
+
 /// Prints the changes of an update, and applies them unless this is a dry run. `commit` is the git commit of FILE.
 pub(super) fn execute(flags: &Flags, id: &PathId, update: Update, pull: bool, commit: &str) -> CommandResult {
     let update_flags: UpdateFlags = flags.typed();
@@ -84,8 +93,7 @@ pub(super) fn execute(flags: &Flags, id: &PathId, update: Update, pull: bool, co
     let is_dry_run = update_flags.dry_run.get()?;
 
     run_async(async {
-        // PUT would create a missing app.
-        let current = marathon.app(id).await?;
+        let current = fetch_changeable(&marathon, id).await?;
         let mut request = update.request(&marathon, id, &current, options).await?;
         if let ChangeRequest::Put(_, query) | ChangeRequest::PutPod(_, query) = &mut request {
             if pull {

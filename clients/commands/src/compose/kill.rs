@@ -4,7 +4,6 @@ use std::process::ExitCode;
 
 use anyhow::ensure;
 use clap::{Arg, ArgMatches, Command};
-use client::stack_apps::stop_change;
 use client::{Master, Task};
 use command_line::flags::Flags;
 use command_line::invocation::CommandResult;
@@ -67,7 +66,7 @@ pub(super) async fn stop(
     let failures = signal_all(&clients.master, scope, &clients.master.tasks().await?, signal).await;
     let mut stopping = Vec::new();
     for app in &services.apps {
-        if let Some(change) = stop_change(app) {
+        if let Some(change) = services::user_stop(app) {
             services::put(&clients.marathon, app, &change).await?;
             stopping.push(app.id.as_str());
         }

@@ -252,6 +252,16 @@ pub(super) async fn stop_jobs(clients: &Clients, services: &Services) -> anyhow:
     Ok(())
 }
 
+/// The change that stops an app. One that a deploy has stopped keeps that mark, which alone keeps its old version from
+/// starting beside the migration.
+pub(super) fn user_stop(app: &App) -> Option<Value> {
+    if let Some(state) = refuse_start(app) {
+        print::note(visible(&state));
+        return None;
+    }
+    stop_change(app)
+}
+
 /// Stops the jobs, then stops the apps in reverse dependency order, waiting for each tier. Fails at the end if one of
 /// them may still write to its data.
 async fn stop(clients: &Clients, scope: &Scope, services: &Services) -> anyhow::Result<()> {
@@ -272,7 +282,7 @@ async fn stop(clients: &Clients, scope: &Scope, services: &Services) -> anyhow::
     for tier in tiers(&services.apps).into_iter().rev() {
         let mut stopping = Vec::new();
         for app in &tier {
-            if let Some(change) = stop_change(app) {
+            if let Some(change) = user_stop(app) {
                 put(&clients.marathon, app, &change).await?;
                 stopping.push(app.id.as_str());
             }
@@ -476,6 +486,14 @@ mod tests {
         assert_eq!(count(&scope), None);
         scope.selected.push("db".to_owned());
         assert_eq!(count(&scope), Some(1));
+    }
+
+    #[test]
+    fn a_stop_leaves_the_mark_of_a_deploy() {
+        let mut app: App = client::view(&json!({"id": "/shop/web", "instances": 1}));
+        app = client::view(&user_stop(&app).unwrap());
+        app.labels.insert(api::labels::STOPPED_FOR_VOLUME_LABEL.into(), api::job_stop::mark(&["a"]).into());
+        assert_eq!(user_stop(&app), None);
     }
 
     #[test]

@@ -82,10 +82,11 @@ fn an_old_version_never_runs_beside_its_migration() {
         &user.try_run("tepui status").expect(1).stdout,
         &["a deploy has stopped it for shop-migrate"],
     );
-    assert_contains(
-        &user.try_run("cd shop; tepui compose start").expect(1).stderr,
-        &["tepui rollback -p shop"],
-    );
+    user.run("cd shop; tepui compose stop app");
+    for start in ["compose start", "compose restart app", "app scale app 1"] {
+        let refusal = user.try_run(&format!("cd shop; tepui {start}")).expect(1);
+        assert_contains(&refusal.stderr, &["tepui rollback -p shop"]);
+    }
     let rollback = user.spawn("tepui rollback -p shop 2>said");
     site.wait_for("cat said", |output| output.stdout.contains("waiting for its earlier run"));
     open_gate("2");
