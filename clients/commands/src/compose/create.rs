@@ -18,7 +18,7 @@ pub(super) fn describe(command: Command) -> Command {
         .mut_arg("rollback", |rollback| rollback.hide(true))
         .args([
             switch("force_recreate", "Replace the instances even if nothing has changed"),
-            switch("no_recreate", "Don't update services that run").conflicts_with("force_recreate"),
+            switch("no_recreate", "Don't update services that exist").conflicts_with("force_recreate"),
             switch("remove_orphans", "The same as --prune"),
             repeatable("scale", "SERVICE=NUMBER", "Number of instances of a service; repeatable"),
         ])

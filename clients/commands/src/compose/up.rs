@@ -89,7 +89,7 @@ pub(super) fn describe(command: Command) -> Command {
                 ]),
             switch("no_deps", "Leave out the dependencies of the named services"),
             switch("force_recreate", "Replace the instances even if nothing has changed"),
-            switch("no_recreate", "Don't update services that run").conflicts_with("force_recreate"),
+            switch("no_recreate", "Don't update services that exist").conflicts_with("force_recreate"),
             switch("always_recreate_deps", "Replace the instances of the named services' dependencies")
                 .conflicts_with("no_recreate"),
             switch(

@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context as _;
 use api::PathId;
-use client::App;
+use client::stack_apps::start_change;
+use client::{App, app_path};
 use compose::stack::{Condition, Kind};
+use http::Method;
 
 use super::conductor::{Conducted, Conductor, Performer, Started, Task, join_errors};
 use super::recovery::{self, Recovery};
@@ -155,6 +157,12 @@ impl Steps<'_> {
             relaunch(&clients.marathon, id).await?;
         }
         let mut started = Box::pin(deploy(&clients.marathon, plan, &steps)).await?;
+        for app in self.live.iter().filter(|app| ids.contains(&app.id) && plan.only_started.contains(&app.id)) {
+            let Some(change) = start_change(app) else { continue };
+            let path = format!("{}?force=true&awaitPorts=true", app_path(&PathId::new(&app.id)));
+            let accepted = clients.marathon.send(Method::PUT, &path, Some(&change)).await?;
+            started.insert(app.id.clone(), Some(accepted.version));
+        }
         started.extend(ids.into_iter().filter(|id| self.graph.restarted.contains(id)).map(|id| (id, None)));
         Ok(started)
     }

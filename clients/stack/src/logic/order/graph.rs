@@ -49,8 +49,13 @@ impl Graph {
             }
 
             let app = live.get(id.as_str()).copied();
-            let work =
-                if is_skipped { Work::Nothing } else { graph.choose_work(object, action, app, reruns) };
+            let work = if is_skipped {
+                Work::Nothing
+            } else if plan.only_started.contains(id) {
+                Work::Launch
+            } else {
+                graph.choose_work(object, action, app, reruns)
+            };
             let needs = plan.stack.needs.get(id).cloned().unwrap_or_default();
             let is_excused = plan.broken.excused.contains(id);
             let has_post_start = has_hook(&object.definition, HookKind::PostStart);

@@ -46,7 +46,9 @@ pub fn plan_steps(plan: &mut Plan, project: &Project, snapshot: &Snapshot, optio
 
         let is_changed =
             options.selection.recreates(&name) || is_changed(service, &plan.actions[index], snapshot);
-        if is_changed || steps.iter().any(|step| is_edited(&plan.actions[*step])) {
+        if (is_changed || steps.iter().any(|step| is_edited(&plan.actions[*step])))
+            && !plan.only_started.contains(&service.id)
+        {
             restarts::restart(plan, index, "after its pre_start");
             for step in steps {
                 restarts::restart(plan, step, &format!("before {name}"));

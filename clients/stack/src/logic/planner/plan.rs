@@ -115,6 +115,8 @@ pub struct Plan {
     pub handovers: BTreeMap<String, Key>,
     /// The ids of the objects that the command isn't about.
     pub skipped: BTreeSet<String>,
+    /// The ids of the stopped apps that start with their deployed definitions. Their actions are [`Action::Keep`].
+    pub only_started: BTreeSet<String>,
     /// By the id of a Compose service, the ids of those that it requires. Definitions don't tell that of jobs.
     pub dependencies: BTreeMap<String, BTreeSet<String>>,
     /// It is read after the planning, which may take minutes.
@@ -160,6 +162,7 @@ impl Plan {
     pub fn has_changes(&self) -> bool {
         let has_action = self.actions.iter().any(|action| !matches!(action, Action::Keep));
         has_action
+            || !self.only_started.is_empty()
             || !self.former_kinds.is_empty()
             || !self.volumes.is_empty()
             || !self.given_up.is_empty()
@@ -206,6 +209,9 @@ impl Plan {
         for (object, action) in self.steps() {
             let key = Key::of(object);
             match action {
+                Action::Keep if self.only_started.contains(&object.id) => {
+                    lines.push(format!("~ {key}: starts without its changes"));
+                }
                 Action::Keep => {}
                 Action::Create => {
                     lines.push(format!("+ {key}"));

@@ -29,6 +29,7 @@ use super::options::Options;
 use super::plan::{self, Plan};
 use super::removal::{Removal, Selection, Stop};
 use super::repeats;
+use super::services::keep_stopped_containers;
 use super::snapshot::{Key, Snapshot};
 use super::source::Source;
 use crate::logic::definitions::define::{Defined, define};
@@ -318,6 +319,10 @@ fn draft(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Findi
     if let Some(project) = source.project() {
         additions::find(facts, &mut plan, &directories, &can_keep_instances, options)?;
         options.selection.adapt(&mut plan, project, snapshot)?;
+        // Docker: `run` recreates the edited dependencies that it starts.
+        if options.selection.no_recreate && !options.is_one_off {
+            keep_stopped_containers(&mut plan, snapshot);
+        }
     }
     if source.is_compose() {
         retranslation::keep_files(

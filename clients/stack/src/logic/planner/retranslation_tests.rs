@@ -14,7 +14,10 @@ use super::snapshot::Key;
 use super::tests::{Cluster, errors};
 use crate::logic::definitions::restarts::keeps_files;
 use crate::logic::definitions::retranslation;
+use crate::logic::health::target::Wait;
 use crate::logic::images::kept_images::after_apply;
+use crate::logic::order::Work;
+use crate::logic::order::graph::Graph;
 
 const WEB: &str = "services: {web: {image: 'web:1', environment: {PASSWORD: first}}}";
 const EDITED: &str = "services: {web: {image: 'web:1', environment: {PASSWORD: second}}}";
@@ -176,6 +179,21 @@ fn stopped_scaled_and_restarted_service_is_still_recognized() {
     app.pin("a1");
     cluster.marathon = marathon!(["cpus", "instances", "labels.tepui.stack.stopped"], Some(true));
     assert!(up_keeps_files(cluster, WEB));
+}
+
+#[test]
+fn no_recreate_starts_a_stopped_service_without_its_edit_unless_a_migration_has_stopped_it() {
+    let mut options = Options::default();
+    options.selection.no_recreate = true;
+    let mut cluster = with_hash();
+    crate::logic::release::mark_stopped(deployed(&mut cluster));
+    cluster.marathon = marathon!(["labels.tepui.stack.networks", "instances"], Some(true));
+    let (started, _) = plan(&mut cluster, EDITED, &options);
+    assert_eq!(started.describe(), "~ app /shop/web: starts without its changes\n");
+    assert_eq!(Graph::new(&started, &[], Wait::Running, true).services["/shop/web"].work, Work::Launch);
+
+    deployed(&mut cluster).set_label(api::labels::STOPPED_FOR_VOLUME_LABEL, &api::job_stop::mark(&["a"]));
+    assert!(plan(&mut cluster, EDITED, &options).0.actions[0].replaces());
 }
 
 #[test]

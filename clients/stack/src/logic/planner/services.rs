@@ -13,7 +13,7 @@ use model::stacks::Origin;
 
 use super::plan::{Action, Plan};
 use super::snapshot::{Key, Snapshot};
-use crate::logic::definitions::restarts::{COUNTER_LABELS, recreate, restart, restart_if_unchanged};
+use crate::logic::definitions::restarts::{COUNTER_LABELS, is_scaling, keeps_files, recreate, restart, restart_if_unchanged};
 
 /// The services that a command is about.
 #[derive(Clone, Debug, Default)]
@@ -169,6 +169,25 @@ impl ServiceSelection {
             }
         }
         Ok(())
+    }
+}
+
+/// For `--no-recreate`: the stopped apps that would get new containers only start. One that is stopped for a migration
+/// is still updated, since its old version must not run on the result.
+pub fn keep_stopped_containers(plan: &mut Plan, snapshot: &Snapshot) {
+    for (app, action) in plan.stack.objects.iter().zip(&mut plan.actions) {
+        if let Some(old) = snapshot.find(app).map(|deployed| &deployed.definition)
+            && app.kind == Kind::App
+            && old.is_stopped()
+            && old.stopped_for().is_none()
+            && matches!(action, Action::Update(changes) if !changes.iter().all(is_scaling))
+            && !keeps_files(action, old, &app.definition)
+        {
+            *action = Action::Keep;
+            if app.definition.count() != 0.into() {
+                plan.only_started.insert(app.id.clone());
+            }
+        }
     }
 }
 
