@@ -104,23 +104,36 @@ fn set_depths(services: &mut Services<'_>) {
     }
 }
 
-/// The ids of the apps on which a service depends.
+/// The ids of the apps on which a service depends. An optional one with a profile is listed as in the deployed app, so
+/// that switching the profile changes no definition.
 pub(super) fn dependencies(service: &Service<'_>, services: &Services<'_>) -> Vec<String> {
+    let deployed = service.deployed().and_then(api::definition::Definition::app);
     let mut apps = Vec::new();
     for (name, dependency) in service.node.map("depends_on") {
         if services.get(name).is_some_and(|target| schedule::is_scheduled(target.node)) {
             service
                 .refuse(dependency, &format!("it can't depend on {name}, which runs only on its schedule"));
         }
-        let Some(target) = services.get(name).filter(|target| !target.is_job) else { continue };
-        if dependency.text("condition") == Some("service_healthy") && health::is_missing(target) {
+        let target = services.get(name);
+        if target.is_some_and(|target| target.is_job) {
+            continue;
+        }
+        if dependency.text("condition") == Some("service_healthy") && target.is_some_and(health::is_missing) {
             let message = format!(
                 "it waits only until {name} runs, since that has no health check; give {name} a healthcheck.test"
             );
             service.warn(dependency, &message);
         }
+
         let [id, _] = ids(&service.context.stack, name);
-        apps.push(id);
+        let has_profile = target.is_none_or(|target| !target.node.list("profiles").is_empty());
+        let is_listed = match deployed {
+            Some(app) if has_profile && !dependency.flag("required") => app.dependencies.items().contains(&id),
+            _ => target.is_some(),
+        };
+        if is_listed {
+            apps.push(id);
+        }
     }
     apps
 }

@@ -27,6 +27,7 @@ const SHOP: &str =
 pub(super) struct Cluster {
     pub(super) facts: Facts,
     asked: Vec<&'static str>,
+    profiles: Vec<String>,
     pub(super) registry: Resolution,
     /// The master's key for digests.
     pub(super) key: Option<&'static str>,
@@ -50,7 +51,7 @@ impl Cluster {
         facts.answers.permissions = Some(Default::default());
         facts.answers.stack_records = Some(Vec::new());
         let registry = view(&json!({"image": {"digest": "sha256:1", "platform": "linux/amd64"}}));
-        Cluster { facts, asked: Vec::new(), registry, key: Some("key"), marathon: find_no_changes }
+        Cluster { facts, asked: Vec::new(), profiles: Vec::new(), registry, key: Some("key"), marathon: find_no_changes }
     }
 
     /// A cluster that has carried out the plan of this project.
@@ -77,6 +78,7 @@ impl Cluster {
         let files = compose::Options {
             directory: directory.path().to_owned(),
             name: Some("shop".to_owned()),
+            profiles: self.profiles.clone(),
             ..compose::Options::default()
         };
         let mut project = compose::load(&files).unwrap();
@@ -212,6 +214,28 @@ fn a_deploy_names_its_new_workers_without_dependents() {
 
     assert_eq!(named(Cluster::new()), ["mail: each stays down once it exits; set restart"]);
     assert!(named(Cluster::running(yaml)).is_empty());
+}
+
+#[test]
+fn switching_the_profile_of_an_optional_dependency_changes_no_definition() {
+    let yaml = "services:
+      web: {image: a, depends_on: {cache: {condition: service_started, required: false}}}
+      cache: {image: a, profiles: [extra]}";
+    let web = |cluster: &mut Cluster, profile: &str| {
+        cluster.forget_answers();
+        cluster.profiles = vec![profile.to_owned()];
+        let objects = cluster.plan(yaml, &Options::default()).unwrap().0.stack.objects;
+        objects.into_iter().find(|object| object.id == "/shop/web").unwrap().definition
+    };
+
+    for (first, second) in [("other", "extra"), ("extra", "other")] {
+        let mut cluster = Cluster::new();
+        let deployed = web(&mut cluster, first);
+        assert_eq!(deployed.app().unwrap().dependencies.items().len(), usize::from(first == "extra"));
+
+        cluster.facts.snapshot.add(vec![deployed.to_json()], Default::default(), &[]);
+        assert_eq!(web(&mut cluster, second).to_json(), deployed.to_json());
+    }
 }
 
 #[test]
