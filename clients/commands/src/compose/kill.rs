@@ -67,7 +67,7 @@ pub(super) async fn stop(
     let mut stopping = Vec::new();
     for app in &services.apps {
         if let Some(change) = services::user_stop(app) {
-            services::put(&clients.marathon, app, &change).await?;
+            services::put(&clients.marathon, app, &change, services::QUERY).await?;
             stopping.push(app.id.as_str());
         }
     }

@@ -46,6 +46,8 @@ pub(super) const FLAGS: FlagSet = FlagSet::of::<ChangeFlags>();
 const CRASH_WATCH: Duration = Duration::from_millis(500);
 /// The parameters of each change.
 pub(super) const QUERY: &str = "force=true&awaitPorts=true&checkSecrets=true";
+/// The same if new instances needn't open the ports of the old ones.
+pub(super) const UNGATED_QUERY: &str = "force=true&checkSecrets=true";
 
 #[derive(Clone, Copy)]
 pub(super) enum Change<'a> {
@@ -127,13 +129,13 @@ pub(super) fn tiers(apps: &[WithJson<App>]) -> Vec<Vec<&WithJson<App>>> {
 }
 
 /// Sends a partial update of an app or a pod, overriding any deployment in progress.
-pub(super) async fn put(marathon: &Marathon, app: &App, change: &Value) -> anyhow::Result<Accepted> {
+pub(super) async fn put(marathon: &Marathon, app: &App, change: &Value, query: &str) -> anyhow::Result<Accepted> {
     let id = PathId::new(&app.id);
     let (path, body) = match app.pod {
         Some(_) => (pod_path(&id), change_pod(marathon.get(&pod_path(&id)).await?, change)),
         None => (app_path(&id), change.clone()),
     };
-    Ok(marathon.send(Method::PUT, &format!("{path}?{QUERY}"), Some(&body)).await?)
+    Ok(marathon.send(Method::PUT, &format!("{path}?{query}"), Some(&body)).await?)
 }
 
 pub(super) fn run(flags: &Flags, scope: &Scope, kind: Change<'_>) -> CommandResult {
@@ -210,7 +212,7 @@ async fn send_files(
         };
         let change = AppDefinition { container, secrets, labels, ..AppDefinition::default() }.to_json();
         if definition.count() == 0.into() {
-            put(&clients.marathon, &App { id, ..App::default() }, &change).await?;
+            put(&clients.marathon, &App { id, ..App::default() }, &change, QUERY).await?;
         } else {
             changes.insert(id, change);
         }
@@ -283,7 +285,7 @@ async fn stop(clients: &Clients, scope: &Scope, services: &Services) -> anyhow::
         let mut stopping = Vec::new();
         for app in &tier {
             if let Some(change) = user_stop(app) {
-                put(&clients.marathon, app, &change).await?;
+                put(&clients.marathon, app, &change, QUERY).await?;
                 stopping.push(app.id.as_str());
             }
         }
@@ -401,6 +403,7 @@ async fn start(
     edited: Option<&BTreeMap<String, Value>>,
 ) -> anyhow::Result<()> {
     let restarts = edited.is_some();
+    let all_apps = clients.marathon.get::<StackApps>(StackApps::PATH).await?.of_stack(&scope.stack);
     let deployed = services.names(scope);
     let missing = scope.selected.iter().find(|name| !deployed.contains(*name));
     ensure!(
@@ -453,7 +456,7 @@ async fn start(
 
     restart_with_owners(&mut launches, &services.apps);
     let starts = Starts { scope, services, launches, obstacles };
-    let mut launched = Box::pin(starts.launch(clients)).await?;
+    let mut launched = Box::pin(starts.launch(clients, &all_apps)).await?;
     let mut jobs = services.jobs.clone();
     jobs.retain(|job| !launched.failed.contains(job_name(job)));
     change_schedules(clients, &jobs, false).await?;

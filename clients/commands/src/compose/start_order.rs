@@ -25,7 +25,7 @@ use stack::rollout::jobs::OneShot;
 use stack::rollout::watch::Watch;
 
 use super::project::Scope;
-use super::services::{QUERY, Services, job_name, put, tiers};
+use super::services::{QUERY, Services, UNGATED_QUERY, job_name, put, tiers};
 
 /// The id of a service that waits for all apps.
 const END: &str = "the end";
@@ -41,11 +41,11 @@ pub(super) enum Launch {
 }
 
 impl Launch {
-    async fn send(&self, marathon: &Marathon, app: &App) -> anyhow::Result<Option<Accepted>> {
+    async fn send(&self, marathon: &Marathon, app: &App, query: &str) -> anyhow::Result<Option<Accepted>> {
         match self {
-            Launch::Change(change) => put(marathon, app, change).await.map(Some),
+            Launch::Change(change) => put(marathon, app, change, query).await.map(Some),
             Launch::Restart => {
-                let path = format!("{}/restart?{QUERY}", app_path(&PathId::new(&app.id)));
+                let path = format!("{}/restart?{query}", app_path(&PathId::new(&app.id)));
                 Ok(Some(marathon.send(Method::POST, &path, None).await?))
             }
             Launch::Exited => stack::rollout::relaunch(marathon, &app.id).await.map(|()| None),
@@ -58,6 +58,11 @@ fn network_owner(app: &WithJson<App>) -> Option<NetworkOwner> {
     let definition = Definition::of_app(&app.json);
     let parameters = definition.parameters().iter();
     NetworkOwner::find(parameters.map(|parameter| (parameter.key.as_str(), parameter.value.as_str())))
+}
+
+/// Whether an app that uses the network of `id` has no instance. It may be the one that opens the ports of that owner.
+fn has_absent_guest(apps: &[WithJson<App>], id: &str) -> bool {
+    apps.iter().any(|app| app.tasks.is_empty() && network_owner(app).is_some_and(|owner| owner.app == id))
 }
 
 /// Takes back the restart of each running app whose network's owner is launched, which restarts it anyway.
@@ -180,8 +185,9 @@ impl Starts<'_> {
         graph
     }
 
-    pub async fn launch(&self, clients: &Clients) -> anyhow::Result<Launched> {
-        let launcher = Launcher { clients, starts: self };
+    /// `all_apps` also has the stack's apps that aren't selected.
+    pub async fn launch(&self, clients: &Clients, all_apps: &[WithJson<App>]) -> anyhow::Result<Launched> {
+        let launcher = Launcher { clients, starts: self, all_apps };
         let mut watch = Watch::new(&clients.marathon, &self.scope.stack);
         let conductor = Conductor::new(clients, &launcher, &[], Wait::Replaced);
         let conducted = Box::pin(conductor.run(self.graph(), &mut watch)).await?;
@@ -224,6 +230,7 @@ impl Starts<'_> {
 struct Launcher<'a> {
     clients: &'a Clients,
     starts: &'a Starts<'a>,
+    all_apps: &'a [WithJson<App>],
 }
 
 impl Launcher<'_> {
@@ -232,7 +239,8 @@ impl Launcher<'_> {
         for id in apps {
             let mut version = None;
             if let Some((launch, app)) = self.starts.launches.get(id.as_str()).zip(self.starts.app(&id)) {
-                let accepted = launch.send(&self.clients.marathon, app).await.inspect_err(|_| {
+                let query = if has_absent_guest(self.all_apps, &id) { UNGATED_QUERY } else { QUERY };
+                let accepted = launch.send(&self.clients.marathon, app, query).await.inspect_err(|_| {
                     for (id, _) in started.iter().filter(|(_, version)| version.is_some()) {
                         print::note(format_args!("{}: is being started nevertheless", visible(id)));
                     }
@@ -392,5 +400,17 @@ mod tests {
 
         launches.retain(|_, launch| matches!(launch, Launch::WithOwner));
         assert_eq!(Vec::from_iter(launches.into_keys()), ["/running"]);
+    }
+
+    #[test]
+    fn an_owner_awaits_its_ports_unless_one_of_its_guests_is_down() {
+        let docker = json!({"parameters": [{"key": "network-of", "value": "/vpn"}]});
+        let absent = |tasks: Value| {
+            let guest = client::view(&json!({"container": {"docker": docker}, "tasks": tasks}));
+            let apps = [guest];
+            ["/vpn", "/other"].map(|id| has_absent_guest(&apps, id))
+        };
+        assert_eq!(absent(json!([])), [true, false]);
+        assert_eq!(absent(json!([{"state": "TASK_RUNNING"}])), [false, false]);
     }
 }
