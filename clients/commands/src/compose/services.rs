@@ -406,6 +406,11 @@ async fn start(
     let all_apps = clients.marathon.get::<StackApps>(StackApps::PATH).await?.of_stack(&scope.stack);
     let deployed = services.names(scope);
     let missing = scope.selected.iter().find(|name| !deployed.contains(*name));
+    // Docker: it is enough that the project has containers, even of inactive profiles.
+    if missing.is_none() && deployed.is_empty() && !all_apps.is_empty() {
+        print::note(format_args!("{}: nothing to start; no deployed service is active", scope.stack));
+        return Ok(());
+    }
     ensure!(
         missing.is_none() && !deployed.is_empty(),
         "{} is not deployed; `tepui compose -p {} up -d` creates it",

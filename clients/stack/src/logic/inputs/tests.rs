@@ -130,7 +130,7 @@ impl Cluster {
             Some(_) => Action::Update(vec![FieldChange::default()]),
         };
         plan.actions = plan.stack.objects.iter().map(action).collect();
-        selection.adapt(&mut plan, &project, snapshot).unwrap();
+        selection.adapt(&mut plan, &project, snapshot, &mut Findings::default()).unwrap();
 
         let mut findings = Findings::default();
         check(&self.0, Some(&project), &mut plan, &checkout.options, &mut findings);

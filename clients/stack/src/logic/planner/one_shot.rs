@@ -243,6 +243,18 @@ volumes: {data: {}}";
     }
 
     #[test]
+    fn a_one_shot_service_is_left_out_with_a_scale_of_zero_and_has_no_replicas() {
+        let scaled = |count: u32| {
+            let scale = [("seed".to_owned(), count)].into();
+            let selection = ServiceSelection { scale, ..ServiceSelection::default() };
+            let (plan, findings) = running().plan(SHOP, &Options { selection, ..Options::default() }).unwrap();
+            let is_noted = findings.notes.iter().any(|note| note.message.starts_with("seed isn't scaled"));
+            (plan.skipped.contains("shop-seed"), is_noted)
+        };
+        assert_eq!([0, 1, 2].map(scaled), [(true, false), (false, false), (false, true)]);
+    }
+
+    #[test]
     fn a_removed_step_needs_no_pruning() {
         let plan = plan(running(), &SHOP.replace(", {command: second}", ""), &Options::default());
         assert_eq!(plan.former_kinds, [Key::new(Kind::Job, "shop-web-pre-start-2")]);

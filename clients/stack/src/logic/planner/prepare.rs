@@ -318,7 +318,7 @@ fn draft(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Findi
     add_actions(&mut plan, changes, snapshot);
     if let Some(project) = source.project() {
         additions::find(facts, &mut plan, &directories, &can_keep_instances, options)?;
-        options.selection.adapt(&mut plan, project, snapshot)?;
+        options.selection.adapt(&mut plan, project, snapshot, &mut findings)?;
         // Docker: `run` recreates the edited dependencies that it starts.
         if options.selection.no_recreate && !options.is_one_off {
             keep_stopped_containers(&mut plan, snapshot);

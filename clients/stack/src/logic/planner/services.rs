@@ -11,6 +11,7 @@ use compose::translate::ids;
 use model::networks::IP_ADDRESS;
 use model::stacks::Origin;
 
+use super::findings::Findings;
 use super::plan::{Action, Plan};
 use super::snapshot::{Key, Snapshot};
 use crate::logic::definitions::restarts::{COUNTER_LABELS, is_scaling, keeps_files, recreate, restart, restart_if_unchanged};
@@ -115,7 +116,7 @@ impl ServiceSelection {
     }
 
     /// Skips the other services, and adds the restarts of `--force-recreate` and `depends_on.restart`.
-    pub fn adapt(&self, plan: &mut Plan, project: &Project, snapshot: &Snapshot) -> anyhow::Result<()> {
+    pub fn adapt(&self, plan: &mut Plan, project: &Project, snapshot: &Snapshot, findings: &mut Findings) -> anyhow::Result<()> {
         let selected = self.resolve(project)?;
         let indexes = indexes(project, &plan.stack);
 
@@ -124,7 +125,12 @@ impl ServiceSelection {
             let object = &plan.stack.objects[index];
             let deployed = snapshot.find(object);
             let is_running = deployed.is_some_and(|deployed| !deployed.is_stopped());
-            if !selected.contains(name) {
+            let count = self.scale.get(name).copied();
+            if object.kind == Kind::Job && count > Some(1) {
+                let message = format!("{name} isn't scaled: each run of a job has only one container");
+                findings.notes.push(object.location.problem(message));
+            }
+            if !selected.contains(name) || (object.one_shot && count == Some(0)) {
                 plan.skipped.insert(object.id.clone());
                 plan.actions[index] = Action::Keep;
                 continue;
