@@ -27,7 +27,8 @@ pub fn note(plan: &Plan, options: &Options, findings: &mut Findings) {
     {
         let names = workers.iter().map(|worker| service_name(&plan.stack.name, &worker.id));
         let names = compose::first_few(names, MAX_NAMED);
-        let message = format!("no restart policy for {names}: each stays down once it exits; set restart");
+        // The Marathon of 74e92c32f restarts them after a failure.
+        let message = format!("no restart policy for {names}: each may stay down once it exits; set restart");
         findings.notes.push(first.location.problem(message));
     }
 }

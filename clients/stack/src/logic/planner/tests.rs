@@ -212,7 +212,7 @@ fn a_deploy_names_its_new_workers_without_dependents() {
         notes.map(str::to_owned).collect()
     };
 
-    assert_eq!(named(Cluster::new()), ["mail: each stays down once it exits; set restart"]);
+    assert_eq!(named(Cluster::new()), ["mail: each may stay down once it exits; set restart"]);
     assert!(named(Cluster::running(yaml)).is_empty());
 }
 
