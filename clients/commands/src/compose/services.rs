@@ -129,7 +129,12 @@ pub(super) fn tiers(apps: &[WithJson<App>]) -> Vec<Vec<&WithJson<App>>> {
 }
 
 /// Sends a partial update of an app or a pod, overriding any deployment in progress.
-pub(super) async fn put(marathon: &Marathon, app: &App, change: &Value, query: &str) -> anyhow::Result<Accepted> {
+pub(super) async fn put(
+    marathon: &Marathon,
+    app: &App,
+    change: &Value,
+    query: &str,
+) -> anyhow::Result<Accepted> {
     let id = PathId::new(&app.id);
     let (path, body) = match app.pod {
         Some(_) => (pod_path(&id), change_pod(marathon.get(&pod_path(&id)).await?, change)),

@@ -128,7 +128,9 @@ pub(super) fn dependencies(service: &Service<'_>, services: &Services<'_>) -> Ve
         let [id, _] = ids(&service.context.stack, name);
         let has_profile = target.is_none_or(|target| !target.node.list("profiles").is_empty());
         let is_listed = match deployed {
-            Some(app) if has_profile && !dependency.flag("required") => app.dependencies.items().contains(&id),
+            Some(app) if has_profile && !dependency.flag("required") => {
+                app.dependencies.items().contains(&id)
+            }
             _ => target.is_some(),
         };
         if is_listed {

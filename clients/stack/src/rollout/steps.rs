@@ -157,7 +157,8 @@ impl Steps<'_> {
             relaunch(&clients.marathon, id).await?;
         }
         let mut started = Box::pin(deploy(&clients.marathon, plan, &steps)).await?;
-        for app in self.live.iter().filter(|app| ids.contains(&app.id) && plan.only_started.contains(&app.id)) {
+        for app in self.live.iter().filter(|app| ids.contains(&app.id) && plan.only_started.contains(&app.id))
+        {
             let Some(change) = start_change(app) else { continue };
             let path = format!("{}?force=true&awaitPorts=true", app_path(&PathId::new(&app.id)));
             let accepted = clients.marathon.send(Method::PUT, &path, Some(&change)).await?;

@@ -247,7 +247,8 @@ volumes: {data: {}}";
         let scaled = |count: u32| {
             let scale = [("seed".to_owned(), count)].into();
             let selection = ServiceSelection { scale, ..ServiceSelection::default() };
-            let (plan, findings) = running().plan(SHOP, &Options { selection, ..Options::default() }).unwrap();
+            let (plan, findings) =
+                running().plan(SHOP, &Options { selection, ..Options::default() }).unwrap();
             let is_noted = findings.notes.iter().any(|note| note.message.starts_with("seed isn't scaled"));
             (plan.skipped.contains("shop-seed"), is_noted)
         };

@@ -14,7 +14,9 @@ use model::stacks::Origin;
 use super::findings::Findings;
 use super::plan::{Action, Plan};
 use super::snapshot::{Key, Snapshot};
-use crate::logic::definitions::restarts::{COUNTER_LABELS, is_scaling, keeps_files, recreate, restart, restart_if_unchanged};
+use crate::logic::definitions::restarts::{
+    COUNTER_LABELS, is_scaling, keeps_files, recreate, restart, restart_if_unchanged,
+};
 
 /// The services that a command is about.
 #[derive(Clone, Debug, Default)]
@@ -116,7 +118,13 @@ impl ServiceSelection {
     }
 
     /// Skips the other services, and adds the restarts of `--force-recreate` and `depends_on.restart`.
-    pub fn adapt(&self, plan: &mut Plan, project: &Project, snapshot: &Snapshot, findings: &mut Findings) -> anyhow::Result<()> {
+    pub fn adapt(
+        &self,
+        plan: &mut Plan,
+        project: &Project,
+        snapshot: &Snapshot,
+        findings: &mut Findings,
+    ) -> anyhow::Result<()> {
         let selected = self.resolve(project)?;
         let indexes = indexes(project, &plan.stack);
 

@@ -51,7 +51,14 @@ impl Cluster {
         facts.answers.permissions = Some(Default::default());
         facts.answers.stack_records = Some(Vec::new());
         let registry = view(&json!({"image": {"digest": "sha256:1", "platform": "linux/amd64"}}));
-        Cluster { facts, asked: Vec::new(), profiles: Vec::new(), registry, key: Some("key"), marathon: find_no_changes }
+        Cluster {
+            facts,
+            asked: Vec::new(),
+            profiles: Vec::new(),
+            registry,
+            key: Some("key"),
+            marathon: find_no_changes,
+        }
     }
 
     /// A cluster that has carried out the plan of this project.
