@@ -226,7 +226,7 @@ fn a_deploy_names_its_new_workers_without_dependents() {
 #[test]
 fn switching_the_profile_of_an_optional_dependency_changes_no_definition() {
     let yaml = "services:
-      web: {image: a, depends_on: {cache: {condition: service_started, required: false}}}
+      web: {image: a, scale: 1, depends_on: {cache: {condition: service_started, required: false}}}
       cache: {image: a, profiles: [extra]}";
     let web = |cluster: &mut Cluster, profile: &str| {
         cluster.forget_answers();
