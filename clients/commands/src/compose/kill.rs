@@ -10,6 +10,7 @@ use command_line::invocation::CommandResult;
 use command_line::print::{self, visible};
 use compose::Options;
 use futures_util::future::join_all;
+use model::overview::STOP_TIMEOUT_PARAMETER;
 use stack::read::outages::Unconfirmed;
 use stack::rollout::watch;
 use stack::{Clients, MAX_PARALLEL};
@@ -18,8 +19,8 @@ use super::project::Scope;
 use super::replica::replicas;
 use super::services::{self, Change, Services};
 use super::{services_argument, switch, with_clients};
-use crate::task::find_launched;
-use crate::task::kill::{FATAL_SIGNALS, send_signal, signal};
+use crate::task::kill::{FATAL_SIGNALS, SIGKILL, send_signal, signal};
+use crate::task::{Ended, find_launched};
 
 pub(super) use super::services::FLAGS;
 
@@ -55,22 +56,26 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     Ok(ExitCode::SUCCESS)
 }
 
-/// Kills services and scales them to 0, since Docker doesn't restart a container that its user has killed.
+/// Scales services to 0 and kills them, since Docker doesn't restart a container that its user has killed.
 pub(super) async fn stop(
     clients: &Clients,
     scope: &Scope,
     services: &Services,
     signal: u32,
 ) -> anyhow::Result<()> {
-    // The signal comes first: scaling down begins with the service's stop signal.
-    let failures = signal_all(&clients.master, scope, &clients.master.tasks().await?, signal).await;
+    let tasks = clients.master.tasks().await?;
+
+    // Scaling comes first: Marathon would replace a replica that it finds dead.
     let mut stopping = Vec::new();
-    for app in &services.apps {
+    for app in services::tiers(&services.apps).into_iter().rev().flatten() {
         if let Some(change) = services::user_stop(app) {
-            services::put(&clients.marathon, app, &change, services::QUERY).await?;
+            services::put(&clients.marathon, app, &change, &stop_query(signal)).await?;
             stopping.push(app.id.as_str());
         }
     }
+
+    // This also reaches the runs of jobs, and the replicas that are draining or were already stopping.
+    let failures = signal_all(&clients.master, scope, &tasks, signal).await;
     services::stop_jobs(clients, services).await?;
 
     // A replica that didn't get the signal may take its whole grace period.
@@ -82,6 +87,12 @@ pub(super) async fn stop(
     services::fail_with(
         checks.chain([check_delivery(&scope.stack, failures)]).filter_map(Result::err).collect(),
     )
+}
+
+/// The parameters with which Marathon ends an app's replicas as this signal does.
+fn stop_query(signal: u32) -> String {
+    let timeout = if signal == SIGKILL { format!("&{STOP_TIMEOUT_PARAMETER}=0") } else { String::new() };
+    format!("{}{timeout}", services::QUERY)
 }
 
 /// Sends the signal to each replica, and returns the number of those that didn't get it.
@@ -102,15 +113,20 @@ async fn signal_all(master: &Master, scope: &Scope, tasks: &[Task], signal: u32)
         let results = join_all(batch.iter().map(|(_, task)| Box::pin(send(task)))).await;
         for ((name, _), result) in batch.iter().zip(results) {
             match result {
-                Ok(()) => print::note(format_args!("{name}: signal {signal} sent")),
-                Err(error) => {
+                Err(error) if is_failure(&error, signal) => {
                     failures += 1;
                     print::note(format_args!("tepui: {name}: {error:#}"));
                 }
+                _ => print::note(format_args!("{name}: signal {signal} sent")),
             }
         }
     }
     failures
+}
+
+/// A fatal signal may have reached a replica already, through Marathon or the owner of its network.
+fn is_failure(error: &anyhow::Error, signal: u32) -> bool {
+    !(error.is::<Ended>() && FATAL_SIGNALS.contains(&signal))
 }
 
 fn check_delivery(stack: &str, failures: usize) -> anyhow::Result<()> {
@@ -119,4 +135,24 @@ fn check_delivery(stack: &str, failures: usize) -> anyhow::Result<()> {
         "{failures} of the replicas didn't get the signal; see `tepui compose -p {stack} ps -a`"
     );
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use anyhow::anyhow;
+
+    use super::*;
+
+    #[test]
+    fn a_replica_that_has_ended_is_killed() {
+        let ended = anyhow!(Ended(String::new()));
+        assert!(!is_failure(&ended, SIGKILL));
+        assert!(is_failure(&ended, 1) && is_failure(&anyhow!("connection refused"), SIGKILL));
+    }
+
+    #[test]
+    fn only_sigkill_skips_the_grace_period() {
+        assert!(stop_query(SIGKILL).ends_with("&stopTimeoutMillis=0"));
+        assert_eq!(stop_query(15), services::QUERY);
+    }
 }

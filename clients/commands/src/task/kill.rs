@@ -18,7 +18,7 @@ use serde_json::json;
 use stack::progress::warn_if_unknown;
 use wire::v1::agent::{Call, call};
 
-use super::{RunningTask, find_launched, task_argument};
+use super::{Ended, RunningTask, find_launched, task_argument};
 
 model::flags! {
     pub struct KillFlags {
@@ -34,7 +34,8 @@ model::flags! {
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<KillFlags>();
 /// The signals that stop a task, with their numbers on Linux.
-pub(crate) const FATAL_SIGNALS: [u32; 2] = [9, 15];
+pub(crate) const FATAL_SIGNALS: [u32; 2] = [SIGKILL, 15];
+pub(crate) const SIGKILL: u32 = 9;
 const SIGSTOP: i32 = 19;
 /// Timeout for looking up the task's app. It is short, since a kill must work without Marathon.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -134,7 +135,9 @@ pub(crate) async fn send_signal(task: &RunningTask, signal: u32) -> anyhow::Resu
     let reply = agent.send(&call_request("/api/v1", &call)).await?;
     match reply.status {
         status if status.is_success() => Ok(()),
-        StatusCode::NOT_FOUND => bail!("agent {agent} has no container {container}: the task has just ended"),
+        StatusCode::NOT_FOUND => {
+            bail!(Ended(format!("agent {agent} has no container {container}: the task has just ended")))
+        }
         status => bail!("agent {agent} did not kill container {container}: {status} {}", reply.message()),
     }
 }

@@ -58,6 +58,11 @@ pub struct RunningTask {
     pub agent: AgentClient,
 }
 
+/// The error for a task that has terminated, with its message.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Ended(pub String);
+
 /// Finds the one task that `target` names. Fails if it has terminated or has no container yet.
 pub async fn find_running(master: &Master, target: &str) -> anyhow::Result<RunningTask> {
     let (task, agent) = find_active(master, target).await?;
@@ -102,7 +107,7 @@ async fn find_active(master: &Master, target: &str) -> anyhow::Result<(Task, Age
 
 async fn agent_of_active(master: &Master, task: &Task) -> anyhow::Result<AgentClient> {
     if task.is_terminal() {
-        bail!("task {} has ended: {}", task.id, task.state);
+        bail!(Ended(format!("task {} has ended: {}", task.id, task.state)));
     }
     Ok(master.agent(&task.slave_id).await?)
 }
