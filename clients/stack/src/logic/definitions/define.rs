@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use client::masking::Passwords;
 use compose::stack::{Kind, Stack};
-use compose::{Project, translate};
+use compose::translate;
 
 use super::translation;
 use crate::logic::images::{self, Images};
@@ -88,17 +88,17 @@ pub fn define(facts: &Facts, source: &Source, options: &Options, agents: &[Agent
 
     let mut passwords = Passwords::default();
     project.environment.iter().for_each(|(name, value)| passwords.add(name, value));
-    Ok(Defined { stack, disabled: disabled(project, &facts.name), passwords, images, findings })
+    Ok(Defined { stack, disabled: service_keys(&facts.name, &project.disabled), passwords, images, findings })
 }
 
 fn translated<'a>(facts: &'a Facts, options: &translate::Options) -> Step<&'a Stack> {
     facts.translation(options)?.as_ref().map_err(|problems| invalid(problems.0.clone()).into())
 }
 
-/// The app and job keys that the services of inactive profiles would have in the stack `name`.
-fn disabled(project: &Project, name: &str) -> BTreeSet<Key> {
-    let keys = project.disabled.iter().flat_map(|service| {
-        let [app, job] = translate::ids(name, service);
+/// The keys that these services would have in a stack, as apps and as jobs.
+pub fn service_keys<'a>(stack: &str, services: impl IntoIterator<Item = &'a String>) -> BTreeSet<Key> {
+    let keys = services.into_iter().flat_map(|service| {
+        let [app, job] = translate::ids(stack, service);
         [Key { kind: Kind::App, id: app }, Key { kind: Kind::Job, id: job }]
     });
     keys.collect()

@@ -388,12 +388,12 @@ pub fn order_jobs(
     sorted.iter().filter_map(|name| indexes.get(name).copied()).collect()
 }
 
-/// The stack's objects that are no longer in the files. `disabled` are the services of inactive profiles.
-pub fn leftovers(stack: &Stack, snapshot: &Snapshot, disabled: &BTreeSet<Key>) -> Vec<Key> {
+/// The stack's objects that are no longer in the files. The `spared` ones never are.
+pub fn leftovers(stack: &Stack, snapshot: &Snapshot, spared: &BTreeSet<Key>) -> Vec<Key> {
     let defined: BTreeSet<Key> = stack.objects.iter().map(Key::of).collect();
     snapshot
         .owned_by(&stack.name)
-        .filter(|key| !defined.contains(key) && !disabled.contains(key))
+        .filter(|key| !defined.contains(key) && !spared.contains(key))
         .cloned()
         .collect()
 }

@@ -32,7 +32,7 @@ use super::repeats;
 use super::services::keep_stopped_containers;
 use super::snapshot::{Key, Snapshot};
 use super::source::Source;
-use crate::logic::definitions::define::{Defined, define};
+use crate::logic::definitions::define::{Defined, define, service_keys};
 use crate::logic::definitions::{
     deployed, dockerenv, mount_diff, mount_points, privileges, restarts, retranslation, unrecognized, workers,
 };
@@ -345,7 +345,7 @@ fn draft(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Findi
         claim.add_to(&mut plan);
     }
 
-    add_removals(facts, &mut plan, &disabled, options, &mut findings)?;
+    add_removals(facts, source, &mut plan, &disabled, options, &mut findings)?;
     separate_jobs::note_left_out(&plan, snapshot, &disabled, &mut findings);
     add_file_changes(facts, &mut plan, &directories, options, &mut findings)?;
     Ok((plan, findings))
@@ -385,6 +385,7 @@ fn add_file_changes(
 /// Decides about the objects that are no longer in the files.
 fn add_removals(
     facts: &Facts,
+    source: &Source,
     plan: &mut Plan,
     disabled: &BTreeSet<Key>,
     options: &Options,
@@ -392,7 +393,11 @@ fn add_removals(
 ) -> Step<()> {
     let Facts { snapshot, agents, .. } = facts;
     let stack = &plan.stack;
-    let mut leftovers = plan::leftovers(stack, snapshot, disabled);
+
+    // A skipped service may be deployed as an app, and be a job in the files, or the reverse.
+    let services = source.project().into_iter().flat_map(|project| project.services.keys());
+    let spared = &service_keys(&facts.name, services) | disabled;
+    let mut leftovers = plan::leftovers(stack, snapshot, &spared);
     leftovers.retain(|key| !plan.former_kinds.contains(key));
     if !leftovers.is_empty() && !plan.is_compose {
         let beside = facts.answers.siblings.as_ref().ok_or(Question::Siblings)?;
@@ -404,10 +409,11 @@ fn add_removals(
         }
     }
 
-    plan.predecessors = succession::predecessors(stack, snapshot, &leftovers, options.prune, findings);
+    plan.predecessors = succession::predecessors(plan, snapshot, &leftovers, options.prune, findings);
     let former_apps: Vec<Key> =
         plan.handovers.values().filter(|key| key.kind == Kind::App).cloned().collect();
-    plan.predecessors.extend(succession::predecessors(stack, snapshot, &former_apps, true, findings));
+    let replaced = succession::predecessors(plan, snapshot, &former_apps, true, findings);
+    plan.predecessors.extend(replaced);
     if !options.prune {
         let reported = leftovers.drain(..).filter(|key| !snapshot.objects[key].is_stopped());
         let note =

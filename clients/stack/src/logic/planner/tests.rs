@@ -246,6 +246,19 @@ fn switching_the_profile_of_an_optional_dependency_changes_no_definition() {
 }
 
 #[test]
+fn a_skipped_service_that_becomes_a_job_is_no_orphan() {
+    let before = "services:\n  web: {image: a}\n  init: {image: a}";
+    let after = format!(
+        "{before}\n  api: {{image: a, depends_on: {{init: {{condition: service_completed_successfully}}}}}}"
+    );
+    let mut options = Options { prune: true, ..Options::default() };
+    options.selection.named = vec!["web".to_owned()];
+
+    let (plan, _) = Cluster::running(before).plan(&after, &options).unwrap();
+    assert!(plan.removal.is_empty() && plan.former_kinds.is_empty(), "{}", plan.describe());
+}
+
+#[test]
 fn ingress_stands_in_only_for_a_traefik_that_is_not_deployed() {
     let with = |keys: &str| format!("{}  proxy: {{image: 'traefik:3', {keys}}}", services(1));
     let yaml =

@@ -29,7 +29,7 @@ pub struct Predecessor {
 /// The `leftovers` that have a volume or a host port of a new app, and must stop before it starts. Without `prunes` a
 /// shared volume is an error: two copies of a database would corrupt it.
 pub fn predecessors(
-    stack: &Stack,
+    Plan { stack, skipped, .. }: &Plan,
     snapshot: &Snapshot,
     leftovers: &[Key],
     prunes: bool,
@@ -39,7 +39,9 @@ pub fn predecessors(
         |object: &Object| object.kind == Kind::App && snapshot.find(object).is_none_or(Deployed::is_stopped);
     let mut volumes: Vec<(String, &Object)> = Vec::new();
     let mut ports: Vec<(u16, &Object)> = Vec::new();
-    for (index, object) in stack.objects.iter().enumerate() {
+    for (index, object) in
+        stack.objects.iter().enumerate().filter(|(_, object)| !skipped.contains(&object.id))
+    {
         ports.extend(
             of_mappings(object.definition.port_mappings()).iter().map(|published| (published.port, object)),
         );
@@ -217,14 +219,18 @@ mod tests {
     #[test]
     fn a_renamed_service_never_runs_beside_its_predecessor() {
         let snapshot = snapshot(json!([app("/shop/db", "data"), app("/shop/old", "other")]));
-        let stack = stack(json!([app("/shop/pg", "data")]));
+        let mut plan = Plan { stack: stack(json!([app("/shop/pg", "data")])), ..Plan::default() };
         let leftovers: Vec<Key> = snapshot.objects.keys().cloned().collect();
         let mut findings = Findings::default();
-        let stops = predecessors(&stack, &snapshot, &leftovers, true, &mut findings);
+        let stops = predecessors(&plan, &snapshot, &leftovers, true, &mut findings);
         assert_eq!(stops.iter().map(|old| old.stop.key.id.as_str()).collect::<Vec<_>>(), ["/shop/db"]);
         assert_eq!(findings.errors, []);
-        assert!(predecessors(&stack, &snapshot, &leftovers, false, &mut findings).is_empty());
+        assert!(predecessors(&plan, &snapshot, &leftovers, false, &mut findings).is_empty());
         assert_eq!(findings.errors.len(), 1);
+
+        plan.skipped.insert("/shop/pg".to_owned());
+        predecessors(&plan, &snapshot, &leftovers, false, &mut findings);
+        assert_eq!(findings.errors.len(), 1, "a command that doesn't start it is harmless");
     }
 
     #[test]
@@ -238,7 +244,8 @@ mod tests {
         let need = Need { id: "/shop/jobs".to_owned(), condition: Condition::Started, is_required: true };
         stack.needs.insert("/shop/front".to_owned(), vec![need]);
         let leftovers: Vec<Key> = snapshot.objects.keys().cloned().collect();
-        let found = predecessors(&stack, &snapshot, &leftovers, true, &mut Findings::default());
+        let plan = Plan { stack, ..Plan::default() };
+        let found = predecessors(&plan, &snapshot, &leftovers, true, &mut Findings::default());
         let [web] = &found[..] else { panic!("{found:?}") };
         assert_eq!((web.successor.as_str(), web.users.len()), ("/shop/jobs", 2));
     }
