@@ -85,6 +85,11 @@ enum PlacementError {
          on another one without that data"
     )]
     HostData { id: String, path: String, host: String },
+    #[error(
+        "{id} mounts {path}, which has its data on {host}, but its volumes are on another agent. Bring them together \
+         with `tepui volume move VOLUME {host}`, or give --force to start without that data"
+    )]
+    HostApart { id: String, path: String, host: String },
 }
 
 impl PlacementError {
@@ -191,6 +196,16 @@ impl<'a> Cluster<'a> {
             .map(String::as_str))
     }
 
+    /// Whether a service is deployed without a pin, and a volume of the set keeps it on this agent. A pin for the sake of
+    /// another member's host path would only restart it.
+    fn follows_volume(self, object: &Object, set: &PlacementSet, state: &AgentState) -> bool {
+        let is_anchor =
+            |path: &String| state.has_volume(path) && set.volumes.iter().any(|volume| volume.path == *path);
+        self.snapshot.find(object).is_some_and(|deployed| deployed.definition.pinned_host().is_none())
+            && object.definition.host_paths().next().is_none()
+            && object.definition.named_volumes().iter().any(is_anchor)
+    }
+
     /// The home agent, if a service of the stack or its data has decided that.
     fn find_home(self, stack: &Stack, map: &VolumeMap) -> Option<&'a str> {
         let users = || stack.host_users.iter().map(|index| &stack.objects[*index]);
@@ -292,12 +307,15 @@ pub fn place(
             }
         }
 
-        // All members are pinned. If the set needs no pin, only the members that were deployed with this pin keep it.
-        let unpinned = if needs_pin {
-            Vec::new()
-        } else {
-            set.members.iter().map(|member| (*member, stack.objects[*member].definition.clone())).collect()
-        };
+        // All members are pinned. Of those that need no pin, only the ones that were deployed with it keep it.
+        let writes_to_host = demand.members.iter().any(|member| member.definition.writes_to_host());
+        let needs_no_pin =
+            |member: &Object| !needs_pin && (!writes_to_host || cluster.follows_volume(member, set, state));
+        let members = set.members.iter().map(|member| (*member, &stack.objects[*member]));
+        let unpinned: Vec<(usize, Definition)> = members
+            .filter(|(_, object)| needs_no_pin(object))
+            .map(|(member, object)| (member, object.definition.clone()))
+            .collect();
         stack.pin(index, host);
         for (member, unpinned_definition) in unpinned {
             if cluster.deployed_pin(&stack.objects[member]) == Some(host) {
@@ -331,13 +349,13 @@ impl<'a> Placer<'a> {
         given_up
     }
 
-    /// Whether the volumes alone don't lead all members to one agent.
+    /// Whether the volumes alone don't lead all members to one agent. Host paths are left to the caller.
     fn needs_pin(&self, set: &PlacementSet, members: &[&Object]) -> bool {
         let is_ambiguous = |copies: &[VolumeRecord]| {
             copies.len() > 1 && copies.iter().filter(|copy| !copy.workloads.is_empty()).count() != 1
         };
         set.volumes.is_empty()
-            || members.iter().any(|member| member.definition.writes_to_host() || joins_network(member))
+            || members.iter().any(|member| joins_network(member))
             || set.volumes.iter().any(|volume| is_ambiguous(self.map.copies(&volume.path)))
     }
 
@@ -400,17 +418,18 @@ impl<'a> Placer<'a> {
             {
                 let former = self.agents.iter().find(|state| state.agent.hostname == data_host);
                 // A host that has the volumes under another name was renamed.
-                let is_renamed = former.is_none()
-                    && demand.set.volumes.iter().any(|volume| state.has_volume(&volume.path));
+                let has_volumes = demand.set.volumes.iter().any(|volume| state.has_volume(&volume.path));
+                let is_renamed = former.is_none() && has_volumes;
                 let is_moved_by_file =
                     !Agent { hostname: data_host.to_owned(), ..former.unwrap_or(state).agent.clone() }
                         .meets_all(&demand.set.constraints);
                 let may_leave_data = self.force || is_renamed || is_moved_by_file;
                 if !may_leave_data {
-                    return Err(PlacementError::HostData {
-                        id: id.clone(),
-                        path: path.to_owned(),
-                        host: data_host.to_owned(),
+                    let (id, path, host) = (id.clone(), path.to_owned(), data_host.to_owned());
+                    return Err(if has_volumes && former.is_some_and(|former| former.volumes.is_some()) {
+                        PlacementError::HostApart { id, path, host }
+                    } else {
+                        PlacementError::HostData { id, path, host }
                     });
                 }
                 if self.force || is_renamed {

@@ -101,6 +101,46 @@ fn guest_without_volumes_is_pinned_beside_the_volume_of_its_owner() {
     assert!(stack.objects.iter().all(|object| object.definition.pinned_host() == Some("a1")));
 }
 
+/// Places `/db` and `/backup`, which share a volume on `a1`. Only `/db` is deployed, and `/backup` writes to its host.
+fn place_host_writer(hosts: &Hosts) -> (Stack, Findings) {
+    let agents = [agent("a1", 256, &["/shop/data"]), agent("a2", 512, &[])];
+    let data = json!({"external": {"name": "shop/data"}});
+    let host_path = json!({"hostPath": "/srv", "containerPath": "/srv", "mode": "RW"});
+    let db = json!({"id": "/shop/db", "container": {"volumes": [data]}});
+    let mut stack = stack(json!([db, {"id": "/shop/backup", "container": {"volumes": [data, host_path]}}]));
+    let volume = Volume {
+        path: "/shop/data".to_owned(),
+        external: false,
+        backup: None,
+        location: Location::default(),
+    };
+    stack.placement_sets.push(PlacementSet {
+        members: vec![0, 1],
+        volumes: vec![volume],
+        ..PlacementSet::default()
+    });
+
+    let cluster =
+        Cluster { snapshot: &snapshot(json!([db])), agents: &agents, records: &records(&agents), hosts };
+    let mut findings = Findings::default();
+    place(&mut stack, &BTreeSet::new(), cluster, false, &mut findings);
+    (stack, findings)
+}
+
+#[test]
+fn a_running_service_gets_no_pin_for_the_host_path_of_another() {
+    let (stack, _) = place_host_writer(&Hosts::default());
+    let pins = Vec::from_iter(stack.objects.iter().map(|object| object.definition.pinned_host()));
+    assert_eq!(pins, [None, Some("a1")]);
+}
+
+#[test]
+fn a_host_path_apart_from_the_volumes_is_refused_with_the_way_to_join_them() {
+    let hosts = Hosts { kept: [("/srv".to_owned(), "a2".to_owned())].into(), ..Hosts::default() };
+    let (_, findings) = place_host_writer(&hosts);
+    assert!(findings.errors[0].message.contains("`tepui volume move VOLUME a2`"), "{findings:?}");
+}
+
 #[test]
 fn no_volume_is_created_until_a_restored_cluster_has_scanned_its_target() {
     for (held, expected) in [(&["/a"][..], "the volume /b may have backups"), (&["/a", "/b"][..], "- +0")] {
