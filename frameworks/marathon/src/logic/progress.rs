@@ -239,6 +239,18 @@ impl State {
         self.apps.get(app).is_some_and(differs)
     }
 
+    /// Whether the app's update waits in one deployment with the owner of its network. Its old version has stopped with
+    /// that, and would only return for a moment.
+    pub(super) fn awaits_network_owner(&self, app: &PathId) -> bool {
+        let Some(deployment) = self.deployment_of(app) else { return false };
+        if !self.is_held_back(app) {
+            return false;
+        }
+
+        let owner = self.desired(app).and_then(|goal| goal.spec.network_owner());
+        owner.is_some_and(|owner| self.deployment_of(&PathId::new(&owner.app)) == Some(deployment))
+    }
+
     /// Activates the app's desired goal, or records the dependency that it still waits for.
     fn release_unless_blocked(&mut self, id: DeploymentId, app: &PathId, out: &mut Vec<Effect>) {
         if let Some(dependency) = self.missing_dependency(id, app)

@@ -82,7 +82,8 @@ impl State {
         let launch_count = self.limit_to_places(id, spec, count, plan.launch);
         let launch_count = self.limit_to_gaps(now, id, launch_count);
         let launch_count = self.limit_to_replicas(id, goal, launch_count);
-        let launch_count = if is_delayed || self.cluster_ends { 0 } else { launch_count };
+        let must_wait = is_delayed || self.cluster_ends || self.awaits_network_owner(id);
+        let launch_count = if must_wait { 0 } else { launch_count };
         self.queue_launches(id, goal, count, launch_count, out);
 
         self.show_plan(now, id, &app, &plan, if on_all_agents { count } else { 0 });

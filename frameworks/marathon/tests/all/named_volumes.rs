@@ -315,3 +315,27 @@ fn a_kill_with_the_owner_of_the_network_is_no_failure() {
         assert_eq!(has_failed, is_failure);
     }
 }
+
+#[test]
+fn the_old_version_of_a_guest_does_not_return_while_it_is_updated_with_its_owner() {
+    let mut scheduler = Scheduler::new();
+    let shop = |version: &str| {
+        let docker = json!({"image": "x", "parameters": [{"key": "network-of", "value": "/shop/vpn"}]});
+        let container = json!({"type": "DOCKER", "docker": docker});
+        let guest =
+            json!({"id": "app", "cmd": version, "container": container, "dependencies": ["/shop/vpn"]});
+        json!({"id": "/shop", "apps": [guest, {"id": "vpn", "cmd": version}]})
+    };
+    scheduler.put_group(shop("run 1")).unwrap();
+    scheduler.finish_deployment();
+    let [old_owner, old_guest] = ["/shop/vpn", "/shop/app"].map(|id| scheduler.instances(id).remove(0));
+
+    scheduler.put_group(shop("run 2")).unwrap();
+    scheduler.report(&old_guest, TaskState::Killed);
+    let launches = scheduler.run_all();
+    assert_eq!(Vec::from_iter(launches.iter().map(|launch| launch.id.app.as_str())), ["/shop/vpn"]);
+
+    scheduler.report(&old_owner, TaskState::Killed);
+    scheduler.finish_deployment();
+    assert_eq!(scheduler.instances("/shop/app").len(), 1);
+}
