@@ -137,6 +137,13 @@ def shares_private_tmpfs(project: Project, command: Command) -> bool:
     return command.verb == "run" and any(mount.kind == "memory" for mount in mounts)
 
 
+@listed_as("volumes")
+def asks_for_move(steps: list[Step], agents: int, output: str) -> bool:
+    """Whether the output of the last step refuses to join data that an edit may have found on two agents."""
+    has_edit = any(isinstance(step, Edit) and step.field in ("mounts", "is_absent") for step in steps)
+    return agents > 1 and has_edit and "Bring them together with `tepui volume move" in output
+
+
 @listed_as("`network_mode: service:NAME`")
 def parts_shared_network(situation: Situation, step: Step) -> bool:
     """Whether a step may end a service, but not those that share its network."""

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from enum import Enum
 
-from . import observe
+from . import deliberate, observe
 from .case import Case, Command, Edit, Project, Step
 from .containers import Gone
 from .observe import NO_ANSWER, Observation, Unobservable
@@ -127,7 +127,8 @@ def recovery(project: Project, command: Command) -> list[tuple[Step, Scope]]:
         if service.health == "failing":
             edits.append(Edit(name, "health", "passing"))
 
-    if command.verb != "up" or "--no-recreate" in command.flags or not edits:
+    is_cured = any(edit.service in project.selection(command) for edit in edits)
+    if command.verb != "up" or "--no-recreate" in command.flags or not is_cured:
         return [(CLEANUP, Scope.RUNNING)]
     return [*((edit, Scope.NOTHING) for edit in edits), (command, Scope.RUNNING), (CLEANUP, Scope.RUNNING)]
 
@@ -151,7 +152,14 @@ async def record(setting: Setting, docker: Engine, case: Case) -> list[Record]:
 async def replay(setting: Setting, engine: Engine, case: Case, records: list[Record]) -> Difference | None:
     async with staged(setting, engine, case.project) as stage:
         for index, expected in enumerate(records):
+            printed = len(stage.output)
             result = await stage.act(expected.step)
+            steps = [entry.step for entry in records[: index + 1]]
+            if result == {"exit code": "1"} and deliberate.asks_for_move(
+                steps, len(engine.hosts), stage.output[printed:]
+            ):
+                return None
+
             effects = expected.effects
             if result == expected.result:
                 effects = await settle(stage, expected.step, expected.scope, expected.effects)
