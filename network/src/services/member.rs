@@ -177,7 +177,14 @@ impl OpenMember {
         if !exists {
             create(&mut transaction, self.member.networks.len() > 1);
         }
-        transaction.flush("services");
+
+        // Each start of a service adds an address in all containers of its stack, so the other rules stay if they can.
+        let is_subset =
+            |before: &&Addresses| before.iter().all(|(address, old)| wanted.get(address) == Some(old));
+        let kept = if exists { before.as_ref().filter(is_subset) } else { None };
+        if kept.is_none() {
+            transaction.flush("services");
+        }
 
         let mut moved_now_or_before = moved_addresses(&wanted);
         if let Some(before) = &before {
@@ -187,7 +194,11 @@ impl OpenMember {
         if !moved_now_or_before.is_empty() || has_unknown_rules {
             write_moved(&mut transaction, &wanted);
         }
-        distribute(&mut transaction, &wanted);
+        for (address, backends) in &wanted {
+            if !kept.is_some_and(|kept| kept.contains_key(address)) {
+                distribute(&mut transaction, *address, &backends.serving);
+            }
+        }
         transaction.commit(&self.filter)?;
 
         let keeps_instances = before.is_some_and(|before| keeps_all_instances(&before, &wanted));
@@ -229,14 +240,13 @@ fn write_moved(transaction: &mut Transaction<'_>, addresses: &Addresses) {
     }
 }
 
-/// Fills the chain `services`. The rules match with probability 1/n, 1/(n-1), … 1, so each instance gets an equal share.
-fn distribute(transaction: &mut Transaction<'_>, addresses: &Addresses) {
-    for (address, Backends { serving, .. }) in addresses {
-        for (index, instance) in serving.iter().enumerate() {
-            transaction.rule("services", |rule| {
-                rule.sent_to(*address).one_in(serving.len() - index).translate_address(*instance);
-            });
-        }
+/// Adds an address to the chain `services`. The rules match with probability 1/n, 1/(n-1), … 1, so each instance gets an
+/// equal share.
+fn distribute(transaction: &mut Transaction<'_>, address: Ipv4Addr, instances: &[Ipv4Addr]) {
+    for (index, instance) in instances.iter().enumerate() {
+        transaction.rule("services", |rule| {
+            rule.sent_to(address).one_in(instances.len() - index).translate_address(*instance);
+        });
     }
 }
 
