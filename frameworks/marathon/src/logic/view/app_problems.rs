@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use api::PathId;
 use api::labels::STOPPED_FOR_VOLUME_LABEL;
+use model::docker::PostStart;
 use model::overview::Explanation;
 use model::problems::{Problem, ProblemKind, Subject};
 use model::{Moment, TaskState};
@@ -105,6 +106,17 @@ impl View {
         }
     }
 
+    /// The problem of an app whose instance runs without the setup of its `post_start` hooks.
+    fn hook_problem(&self, id: &PathId) -> Option<Problem> {
+        let why = self.counted_instances(id).find_map(|(_, instance)| match &instance.post_start {
+            Some(PostStart::Failed(why)) => Some(why),
+            _ => None,
+        })?;
+        let cause = format!("an instance runs, but its {why}");
+        let remedy = format!("see `tepui app logs {id}`; `tepui app restart {id}` runs the hooks again");
+        Some(Problem::warning(ProblemKind::AppUnhealthy, Subject::new("app", id), cause, remedy).owned_by(id))
+    }
+
     /// The state of an app in one word. The first that applies wins, so problems hide the other states.
     pub fn app_state(
         &self,
@@ -191,6 +203,7 @@ impl View {
                     problems.extend(
                         self.move_problem(id, &goal.spec)
                             .or_else(|| rollback_problem(id, app))
+                            .or_else(|| self.hook_problem(id))
                             .or_else(|| oom_problem(now, id, app, goal)),
                     );
                     continue;
