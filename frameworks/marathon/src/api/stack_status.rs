@@ -1,18 +1,19 @@
 //! `GET /overview/stack?name=…&after=TOKEN`: the apps and pods of a stack, as soon as they differ from those of `after`.
 //! With `apps=false` it lists only the ids of the unfinished ones.
 
+use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
 
-use api::responses::StackStatus;
+use api::responses::AppProgress;
 use axum::response::Response;
 use model::Moment;
 use model::overview::STACK_LABEL;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::Instant;
 
-use super::json::Embed;
-use super::server::{ApiRequest, ok};
+use super::json::{Embed, append_fields, list_text};
+use super::server::{ApiRequest, ok_text};
 use crate::logic::{PathId, Spec, View};
 
 /// The response is sent after this time even without a change.
@@ -21,7 +22,9 @@ const MAX_WAIT: Duration = Duration::from_secs(1);
 const REST_FACTOR: u32 = 2;
 
 struct Status {
-    body: StackStatus<Value>,
+    /// A [`StackStatus`](api::responses::StackStatus) as JSON.
+    text: Vec<u8>,
+    token: String,
     /// When the watch of an app is over, which no event announces.
     changes_in: Duration,
 }
@@ -37,11 +40,11 @@ impl ApiRequest {
         loop {
             let round_began = Instant::now();
             let seen_view = event_loop.view();
-            let Status { body, changes_in } =
+            let Status { text, token, changes_in } =
                 status(&self.view(), self.now.after(began.elapsed()), name, with_apps);
             let time_left = MAX_WAIT.saturating_sub(began.elapsed());
-            if body.token != after || time_left.is_zero() {
-                return ok(&json!(body));
+            if token != after || time_left.is_zero() {
+                return ok_text(text);
             }
             tokio::time::sleep(round_began.elapsed() * REST_FACTOR).await;
             event_loop
@@ -61,31 +64,26 @@ fn status(view: &View, now: Moment, name: &str, with_apps: bool) -> Status {
     let mut hasher = DefaultHasher::new();
     unfinished.hash(&mut hasher);
 
+    let root = PathId::root();
+    let all = view.run_specs_below(&root).take_while(|_| with_apps);
+    let apps = Vec::from_iter(all.filter(|(_, _, goal)| is_in_stack(&goal.spec)));
     let mut changes_in = MAX_WAIT;
-    let mut apps = Vec::new();
-    for (id, _, goal) in view.run_specs_below(&PathId::root()).take_while(|_| with_apps) {
-        if !is_in_stack(&goal.spec) {
-            continue;
-        }
-        let Some(mut app) = view.as_app_json(now, id, Embed { progress: true, ..Embed::SINGLE }) else {
-            continue;
-        };
-        if let Value::Array(tasks) = &mut app["tasks"] {
-            // Drop the entries of idle reservations, which aren't instances.
-            tasks.retain(|task| task.get("stagedAt").is_some());
-        }
+    let mut text = list_text(&apps, |text, &(id, app, goal)| {
+        let start = text.len();
+        view.write_app(text, now, id, app, goal, Embed { last_task_failure: true, ..Embed::LIST });
+        append_fields(text, &BTreeMap::from([("tasks", view.live_tasks_json(now, id))]));
+        text[start..].hash(&mut hasher);
 
         // The countdown changes constantly, so the token covers only whether it is running.
-        let watch_millis = app["progress"]["watchMillis"].take().as_u64().unwrap_or_default();
-        (app.to_string(), watch_millis > 0).hash(&mut hasher);
-        app["progress"]["watchMillis"] = watch_millis.into();
-        if watch_millis > 0 {
-            changes_in = changes_in.min(Duration::from_millis(watch_millis));
+        let progress = view.progress(now, id).unwrap_or_default();
+        AppProgress { watch_millis: progress.watch_millis.min(1), ..progress.clone() }.hash(&mut hasher);
+        if progress.watch_millis > 0 {
+            changes_in = changes_in.min(Duration::from_millis(progress.watch_millis));
         }
-        apps.push(app);
-    }
+        append_fields(text, &BTreeMap::from([("progress", progress)]));
+    });
 
-    let unfinished = unfinished.iter().map(ToString::to_string).collect();
-    let body = StackStatus { token: format!("{:x}", hasher.finish()), apps, unfinished };
-    Status { body, changes_in }
+    let token = format!("{:x}", hasher.finish());
+    append_fields(&mut text, &json!({"token": token, "unfinished": unfinished}));
+    Status { text, token, changes_in }
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::App;
 
 /// How far the instances of the current definition have come.
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, Hash, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AppProgress {
     /// The app's state in Marathon's overview.
@@ -45,11 +45,11 @@ pub struct AppProgress {
 }
 
 /// `/overview/stack`. Marathon writes each app as JSON, of which an [`App`] is a part.
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
-pub struct StackStatus<A = App> {
+#[derive(Clone, Debug, Default, Deserialize)]
+pub struct StackStatus {
     /// Changes with the content.
     pub token: String,
-    pub apps: Vec<A>,
+    pub apps: Vec<App>,
     /// The ids that a deployment is still changing or deleting.
     pub unfinished: Vec<String>,
 }

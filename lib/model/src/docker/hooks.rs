@@ -93,7 +93,7 @@ impl Hook {
 }
 
 /// The state of a task's `post_start` hooks until all of them have succeeded.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PostStart {
     /// They haven't finished.

@@ -174,21 +174,24 @@ impl View {
         Some(json!(AppJson { status, ..definition }))
     }
 
-    /// A list of apps as JSON text, each as in [`View::app_json`]. The JSON of each definition is cached, because lists
-    /// are long and requested often.
+    /// A list of apps as JSON text, each as in [`View::app_json`].
     pub fn app_list(&self, now: Moment, apps: &[(&PathId, &Arc<AppState>, &Goal)], embed: Embed) -> Vec<u8> {
-        let mut text = Vec::with_capacity(apps.len() * APP_SIZE);
-        text.extend_from_slice(br#"{"apps":["#);
-        for (index, &(id, app, goal)) in apps.iter().enumerate() {
-            if index > 0 {
-                text.push(b',');
-            }
-            write_json(&mut text, &Head::new(id, app, goal.version, goal.count));
-            append_fields(&mut text, |text| write_spec(text, goal));
-            append_fields(&mut text, |text| write_json(text, &self.app_status(now, id, app, goal, embed)));
-        }
-        text.extend_from_slice(b"]}");
-        text
+        list_text(apps, |text, &(id, app, goal)| self.write_app(text, now, id, app, goal, embed))
+    }
+
+    /// Appends an app to `text`. The JSON of each definition is cached, because lists are long and requested often.
+    pub fn write_app(
+        &self,
+        text: &mut Vec<u8>,
+        now: Moment,
+        id: &PathId,
+        app: &AppState,
+        goal: &Goal,
+        embed: Embed,
+    ) {
+        write_json(text, &Head::new(id, app, goal.version, goal.count));
+        append_with(text, |text| write_spec(text, goal));
+        append_fields(text, &self.app_status(now, id, app, goal, embed));
     }
 
     fn app_status(&self, now: Moment, id: &PathId, app: &AppState, goal: &Goal, embed: Embed) -> AppStatus {
@@ -241,8 +244,27 @@ impl View {
     }
 }
 
+/// The JSON object with the list `apps`, whose items `write` appends.
+pub fn list_text<T>(apps: &[T], mut write: impl FnMut(&mut Vec<u8>, &T)) -> Vec<u8> {
+    let mut text = Vec::with_capacity(apps.len() * APP_SIZE);
+    text.extend_from_slice(br#"{"apps":["#);
+    for (index, app) in apps.iter().enumerate() {
+        if index > 0 {
+            text.push(b',');
+        }
+        write(&mut text, app);
+    }
+    text.extend_from_slice(b"]}");
+    text
+}
+
+/// Adds at least one field to the JSON object at the end of `text`.
+pub fn append_fields(text: &mut Vec<u8>, fields: &impl Serialize) {
+    append_with(text, |text| write_json(text, fields));
+}
+
 /// Merges the JSON object that `write` appends into the one at the end of `text`, by replacing `}{` with a comma.
-fn append_fields(text: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+fn append_with(text: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     text.pop();
     let start = text.len();
     write(text);

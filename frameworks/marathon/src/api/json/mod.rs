@@ -20,6 +20,7 @@ mod tasks;
 
 pub use addresses::{addresses, dns_names, running_instances, stopped_hosts, vip_ports, wanted_services};
 pub use apps::Embed;
+pub(super) use apps::{append_fields, list_text};
 pub(super) use changes::goal_changes;
 pub(super) use deployments::steps_json;
 pub use events::light_event;

@@ -12,8 +12,15 @@ use crate::logic::{
 
 impl View {
     pub fn tasks_json(&self, now: Moment, app: &PathId) -> Vec<Value> {
+        let mut tasks = self.live_tasks_json(now, app);
+        tasks.extend(self.ended_tasks_json(app));
+        tasks
+    }
+
+    /// The tasks without the entries of idle reservations.
+    pub fn live_tasks_json(&self, now: Moment, app: &PathId) -> Vec<Value> {
         let shown = self.instances_of(app).filter(|(_, instance)| instance.is_shown(now));
-        shown.map(|(id, instance)| self.task_json(id, instance)).chain(self.ended_tasks_json(app)).collect()
+        shown.map(|(id, instance)| self.task_json(id, instance)).collect()
     }
 
     /// Marathon: a resident instance is listed after its task has terminated, so that clients can wipe it.
