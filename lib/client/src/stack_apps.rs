@@ -84,12 +84,9 @@ pub fn refuse_start(app: &App) -> Option<String> {
     ))
 }
 
-/// The body of the PUT that stops an app; none if it is scaled to 0. A deploy's stop becomes the user's.
+/// The body of the PUT that stops an app; none if it is scaled to 0. So one that a deploy has stopped keeps that mark,
+/// which alone keeps its old version from starting beside the migration.
 pub fn stop_change(app: &App) -> Option<Value> {
-    if stopped_for(app).is_some() {
-        return Some(scale_change(app, json!(0), stopped_count(app).map(str::to_owned)));
-    }
-
     let count = label(app, INSTANCES_LABEL).map_or_else(|| app.instances.to_string(), str::to_owned);
     (count != "0").then(|| scale_change(app, json!(0), Some(count)))
 }
@@ -161,13 +158,11 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_by_a_deploy_refuses_a_start_until_the_user_stops_it_too() {
+    fn a_stop_by_a_deploy_refuses_a_start_and_outlasts_a_stop_by_the_user() {
         let labels = json!({STOPPED_LABEL: "2", STOPPED_FOR_VOLUME_LABEL: api::job_stop::mark(&["a", "b"])});
         let app: App = view(&json!({"id": "/web", "instances": 0, "labels": labels}));
         assert!(refuse_start(&app).unwrap().contains("has stopped it for a, b;"));
-
-        let stopped: App = view(&stop_change(&app).unwrap());
-        assert_eq!((refuse_start(&stopped), stopped_count(&stopped)), (None, Some("2")));
+        assert_eq!(stop_change(&app), None);
     }
 
     #[test]

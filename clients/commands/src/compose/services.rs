@@ -259,12 +259,10 @@ pub(super) async fn stop_jobs(clients: &Clients, services: &Services) -> anyhow:
     Ok(())
 }
 
-/// The change that stops an app. One that a deploy has stopped keeps that mark, which alone keeps its old version from
-/// starting beside the migration.
+/// The change that stops an app. Tells the user if a deploy has stopped it already.
 pub(super) fn user_stop(app: &App) -> Option<Value> {
     if let Some(state) = refuse_start(app) {
         print::note(visible(&state));
-        return None;
     }
     stop_change(app)
 }
@@ -499,14 +497,6 @@ mod tests {
         assert_eq!(count(&scope), None);
         scope.selected.push("db".to_owned());
         assert_eq!(count(&scope), Some(1));
-    }
-
-    #[test]
-    fn a_stop_leaves_the_mark_of_a_deploy() {
-        let mut app: App = client::view(&json!({"id": "/shop/web", "instances": 1}));
-        app = client::view(&user_stop(&app).unwrap());
-        app.labels.insert(api::labels::STOPPED_FOR_VOLUME_LABEL.into(), api::job_stop::mark(&["a"]).into());
-        assert_eq!(user_stop(&app), None);
     }
 
     #[test]
