@@ -58,6 +58,7 @@ fn hooks_surround_each_run_and_their_failures_fail_the_command() {
     assert_contains(&stop.stderr, &["has stopped, but its pre_stop hook 1 exited with status 1"]);
     let start = user.spawn(&compose("start db")).wait().expect(1);
     assert_contains(&start.stderr, &["it runs, but its post_start hook 1 exited with status 1"]);
+    site.wait_for("tepui status", |status| status.stdout.contains("runs, but its post_start hook 1 exited"));
 
     user.run(&compose("exec -T db rm /data/broken"));
     user.run(&compose("kill db"));
