@@ -76,10 +76,32 @@ def is_sound_command(project: Project, command: Command) -> bool:
     return True
 
 
+def lacks_lender(situation: Situation, command: Command) -> bool:
+    """Whether `volumes_from` names a service that has no container, which Docker refuses."""
+    selection = situation.project.selection(command) if command.verb in ("up", "run") else set()
+    lenders = {situation.project[name].volumes_from for name in selection} - {""}
+    return not lenders <= selection | situation.created
+
+
+def strands_container(situation: Situation, command: Command) -> bool:
+    """Whether `down` removes the network of a stopped container, which Docker then fails to start."""
+    after = situation.after(command)
+    running = {name for name in after.started if not after.project[name].is_one_shot}
+    needed, kept = (
+        {network for name in names for network in after.project[name].networks or ("default",)}
+        for names in (after.created, running)
+    )
+    return command.verb == "down" and not needed <= kept
+
+
 def is_sound_step(situation: Situation, step: Step) -> bool:
     project = situation.project
     if isinstance(step, Command):
-        return is_sound_command(project, step)
+        return (
+            is_sound_command(project, step)
+            and not lacks_lender(situation, step)
+            and not strands_container(situation, step)
+        )
     if all(service.name != step.service for service in project.all_services):
         return False
     if isinstance(step, Edit):
