@@ -21,11 +21,7 @@ pub use unverified::unverified_client;
     reason = "ring has no post-quantum key exchange, and the alternative needs a far longer C build"
 )]
 pub fn crypto_provider() -> rustls::crypto::CryptoProvider {
-    use rustls::crypto::ring::{default_provider, kx_group};
-
-    // The order of browsers and OpenSSL. Rustls prefers P-384, which takes ring a millisecond on each side.
-    let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
-    rustls::crypto::CryptoProvider { kx_groups, ..default_provider() }
+    rustls::crypto::ring::default_provider()
 }
 
 /// The `Raw` profile accepts serial numbers that are longer than RFC 5280 allows, as TLS libraries do.
