@@ -14,10 +14,13 @@ use tokio::time::Instant;
 
 use super::json::{Embed, append_fields, list_text};
 use super::server::{ApiRequest, ok_text};
-use crate::logic::{PathId, Spec, View};
+use crate::logic::{PathId, Phase, Spec, View};
 
 /// The response is sent after this time even without a change.
 const MAX_WAIT: Duration = Duration::from_secs(1);
+/// While instances are launched, changes follow each other closely. A response then collects those of this time, so that
+/// watching doesn't take the processors from the launches.
+const COLLECTING_TIME: Duration = Duration::from_millis(100);
 /// A long poll sleeps this many times as long as it computed, so that it can't monopolize a busy scheduler's thread.
 const REST_FACTOR: u32 = 2;
 
@@ -37,6 +40,10 @@ impl ApiRequest {
         let with_apps = self.parameters.is_set("apps", true);
         let event_loop = &self.leader.event_loop;
         let began = Instant::now();
+        if !after.is_empty() && is_launching(&self.view(), name) {
+            event_loop.view_once(COLLECTING_TIME, |view| !is_launching(view, name)).await;
+        }
+
         loop {
             let round_began = Instant::now();
             let seen_view = event_loop.view();
@@ -54,19 +61,30 @@ impl ApiRequest {
     }
 }
 
+fn is_in_stack(spec: &Spec, name: &str) -> bool {
+    spec.labels.get(STACK_LABEL).is_some_and(|stack| stack == name)
+}
+
+/// Whether the stack `name` has an instance that doesn't run yet.
+fn is_launching(view: &View, name: &str) -> bool {
+    view.instances
+        .values()
+        .any(|instance| instance.phase == Phase::Launching && is_in_stack(&instance.spec, name))
+}
+
 /// The status of the stack `name`. Its `token` is a hash of the content, by which a client detects changes.
 fn status(view: &View, now: Moment, name: &str, with_apps: bool) -> Status {
-    let is_in_stack = |spec: &Spec| spec.labels.get(STACK_LABEL).is_some_and(|stack| stack == name);
     let changing = view.deployments.values().flat_map(|deployment| deployment.unfinished.keys());
-    let stack_apps = changing
-        .filter(|id| view.apps.get(*id).is_some_and(|app| app.specs.values().any(|spec| is_in_stack(spec))));
+    let stack_apps = changing.filter(|id| {
+        view.apps.get(*id).is_some_and(|app| app.specs.values().any(|spec| is_in_stack(spec, name)))
+    });
     let unfinished: Vec<&str> = stack_apps.map(PathId::as_str).collect();
     let mut hasher = DefaultHasher::new();
     unfinished.hash(&mut hasher);
 
     let root = PathId::root();
     let all = view.run_specs_below(&root).take_while(|_| with_apps);
-    let apps = Vec::from_iter(all.filter(|(_, _, goal)| is_in_stack(&goal.spec)));
+    let apps = Vec::from_iter(all.filter(|(_, _, goal)| is_in_stack(&goal.spec, name)));
     let mut changes_in = MAX_WAIT;
     let mut text = list_text(&apps, |text, &(id, app, goal)| {
         let start = text.len();
