@@ -122,12 +122,13 @@ impl Scope {
         self
     }
 
-    /// Adds the services that the named ones depend on.
+    /// Adds the active services that the named ones depend on.
     pub(super) fn with_dependencies(self, options: &Options) -> Result<Scope, CommandError> {
         self.follow(options, |project, service| {
             let dependencies =
                 project.services.get(service).into_iter().flat_map(|node| node.map("depends_on"));
-            dependencies.map(|(name, _)| name.to_owned()).collect()
+            let names = dependencies.map(|(name, _)| name.to_owned());
+            names.filter(|name| project.services.contains_key(name)).collect()
         })
     }
 
@@ -349,12 +350,14 @@ mod tests {
 
     fn shop() -> Options {
         let bound = |name: &str| json!({name: {"condition": "service_started", "restart": true}});
+        let optional = json!({"proxy": {"condition": "service_started", "required": false}});
         let file = json!({"services": {
             "broker": {"image": "a"},
             "worker": {"image": "a", "depends_on": bound("broker")},
             "mailer": {"image": "a", "depends_on": bound("worker")},
             "web": {"image": "a", "depends_on": ["broker"]},
             "proxy": {"image": "a", "depends_on": bound("web"), "profiles": ["https"]},
+            "monitor": {"image": "a", "depends_on": optional},
         }});
         Options {
             directory: "/nonexistent/shop".into(),
@@ -406,6 +409,16 @@ mod tests {
 
         assert_eq!(affected(&scope), "broker proxy web");
         assert!(scope.is_named("/shop/proxy") && !scope.is_named("/shop/web"));
+    }
+
+    #[test]
+    fn an_optional_dependency_is_brought_along_only_if_it_is_active() {
+        let with_profile = Options { profiles: vec!["https".to_owned()], ..shop() };
+
+        for (options, has_proxy) in [(shop(), false), (with_profile, true)] {
+            let scope = select("monitor", &options).with_dependencies(&options).unwrap();
+            assert_eq!(scope.has("proxy"), has_proxy);
+        }
     }
 
     #[test]
