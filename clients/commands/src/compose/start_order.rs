@@ -13,7 +13,6 @@ use command_line::print::{self, visible};
 use compose::stack::{Condition, Need};
 use compose::translate::ids;
 use http::Method;
-use model::docker::NetworkOwner;
 use serde_json::Value;
 use stack::Clients;
 use stack::logic::health::target::{Target, Wait};
@@ -54,21 +53,16 @@ impl Launch {
     }
 }
 
-fn network_owner(app: &WithJson<App>) -> Option<NetworkOwner> {
-    let definition = Definition::of_app(&app.json);
-    let parameters = definition.parameters().iter();
-    NetworkOwner::find(parameters.map(|parameter| (parameter.key.as_str(), parameter.value.as_str())))
-}
-
 /// Whether an app that uses the network of `id` has no instance. It may be the one that opens the ports of that owner.
 fn has_absent_guest(apps: &[WithJson<App>], id: &str) -> bool {
-    apps.iter().any(|app| app.tasks.is_empty() && network_owner(app).is_some_and(|owner| owner.app == id))
+    apps.iter()
+        .any(|app| app.tasks.is_empty() && app.container.network_owner().is_some_and(|owner| owner.app == id))
 }
 
 /// Takes back the restart of each running app whose network's owner is launched, which restarts it anyway.
 pub(super) fn restart_with_owners(launches: &mut BTreeMap<&str, Launch>, apps: &[WithJson<App>]) {
     for app in apps.iter().filter(|app| !app.tasks.is_empty()) {
-        if network_owner(app).is_some_and(|owner| launches.contains_key(owner.app.as_str()))
+        if app.container.network_owner().is_some_and(|owner| launches.contains_key(owner.app.as_str()))
             && let Some(launch @ Launch::Restart) = launches.get_mut(app.id.as_str())
         {
             *launch = Launch::WithOwner;
@@ -146,7 +140,7 @@ impl Starts<'_> {
             let is_running = |id: &str| {
                 !self.launches.contains_key(id) && self.app(id).is_some_and(|owner| owner.tasks_running > 0)
             };
-            if let Some(owner) = network_owner(app).filter(|owner| is_running(&owner.app)) {
+            if let Some(owner) = app.container.network_owner().filter(|owner| is_running(&owner.app)) {
                 needs.retain(|need| need.id != owner.app || need.condition != Condition::Started);
             }
         }

@@ -11,9 +11,9 @@ use client::{App, Marathon, StackStatus};
 use super::notes::{Notes, report_failure};
 use super::stuck::StuckApps;
 use crate::logic::health::broken::WaitLimits;
-use crate::logic::health::status;
 use crate::logic::health::target::{Target, Wait, WaitState};
 use crate::logic::health::verdict::without_finished_deployments;
+use crate::logic::health::{network_owner, status};
 use crate::read::feed::Feed;
 use crate::read::pulls::Pulls;
 
@@ -225,7 +225,15 @@ impl<'a> Watch<'a> {
                 Waits::All(wait) => wait,
                 Waits::Each(waits) => waits[id],
             };
-            match target.observe(app, wait, now) {
+            let mut state = target.observe(app, wait, now);
+            if state == WaitState::Pending
+                && !is_rolling_back
+                && let Some(why) = network_owner::describe_absent(app, &status.apps)
+            {
+                state = WaitState::Failed(why);
+            }
+
+            match state {
                 WaitState::Done => verdicts.done.push(app),
                 WaitState::Failed(why) => report_failure(marathon, app, target, &why, errors).await,
                 WaitState::Pending if app.progress.is_held => verdicts.pending.push(app),

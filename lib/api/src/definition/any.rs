@@ -244,9 +244,7 @@ impl Definition {
     }
 
     pub fn parameters(&self) -> &[Parameter] {
-        self.container().map_or(&[], |container| {
-            container.docker.get().map_or(&container.parameters, |docker| &docker.parameters).items()
-        })
+        self.container().map_or(&[], Container::docker_parameters)
     }
 
     pub fn port_mappings(&self) -> &[Port] {

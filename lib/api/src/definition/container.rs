@@ -1,5 +1,6 @@
 //! The container of an app or a job. Both define volumes and ports in the same way.
 
+use model::docker::NetworkOwner;
 use model::named_volumes::DRIVER;
 use serde_json::{Number, Value};
 
@@ -67,6 +68,17 @@ objects! {
 }
 
 impl Container {
+    /// Its Docker parameters. A job has them outside of `docker`.
+    pub fn docker_parameters(&self) -> &[Parameter] {
+        self.docker.get().map_or(&self.parameters, |docker| &docker.parameters).items()
+    }
+
+    /// The app in whose network namespace it runs.
+    pub fn network_owner(&self) -> Option<NetworkOwner> {
+        let parameters = self.docker_parameters().iter();
+        NetworkOwner::find(parameters.map(|parameter| (parameter.key.as_str(), parameter.value.as_str())))
+    }
+
     /// Gives a container without an image and a type the type MESOS, the only one that needs no image.
     pub fn default_to_mesos(&mut self) {
         if !self.docker.is_set() && !self.image.is_set() && !self.kind.is_set() {

@@ -1,6 +1,7 @@
 //! Whether apps work, and how long a deploy waits for them.
 
 pub mod broken;
+pub mod network_owner;
 pub mod outages;
 pub mod post_start;
 pub mod requests;

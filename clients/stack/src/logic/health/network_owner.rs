@@ -1,0 +1,50 @@
+//! Ends the wait for a service whose `network_mode` names one that won't run.
+
+use api::labels::STACK_FORMAT_LABEL;
+use client::App;
+use client::stack_apps::refuse_start;
+use client::text::visible;
+
+/// Why a service can't start beside the `apps` of its stack. Its agent would drop each launch, which is no failure.
+pub fn describe_absent(service: &App, apps: &[App]) -> Option<String> {
+    if service.instances == 0 || !service.labels.contains_key(STACK_FORMAT_LABEL) {
+        return None;
+    }
+
+    let id = service.container.network_owner()?.app;
+    // The deploy that has stopped an owner for a migration also starts it again.
+    let will_run = |app: &App| app.instances > 0 || refuse_start(app).is_some();
+    if apps.iter().any(|app| app.id == id && will_run(app)) {
+        return None;
+    }
+    Some(format!("it uses the network of {}, which doesn't run; start that first", visible(&id)))
+}
+
+#[cfg(test)]
+mod tests {
+    use client::view;
+    use serde_json::json;
+
+    use super::*;
+
+    fn guest(instances: u64) -> App {
+        let docker = json!({"parameters": [{"key": "network-of", "value": "/shop/vpn"}]});
+        view(
+            &json!({"instances": instances, "labels": {STACK_FORMAT_LABEL: "2"}, "container": {"docker": docker}}),
+        )
+    }
+
+    fn owner(instances: u64) -> App {
+        view(&json!({"id": "/shop/vpn", "instances": instances}))
+    }
+
+    #[test]
+    fn a_guest_fails_only_without_an_owner_that_will_run() {
+        let why = "it uses the network of /shop/vpn, which doesn't run; start that first";
+
+        assert_eq!(describe_absent(&guest(1), &[]).as_deref(), Some(why));
+        assert_eq!(describe_absent(&guest(1), &[owner(0)]).as_deref(), Some(why));
+        assert_eq!(describe_absent(&guest(1), &[owner(1)]), None);
+        assert_eq!(describe_absent(&guest(0), &[owner(0)]), None);
+    }
+}
