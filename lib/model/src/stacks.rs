@@ -151,6 +151,9 @@ pub struct StackSettings {
     pub sources: SourceHashes,
     /// The paths of the stack's own named volumes.
     pub volumes: BTreeSet<String>,
+    /// The ids of the services whose Compose files give them a count other than one.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub counted: BTreeSet<String>,
     /// The image names that the next `apply` resolves again.
     pub pulled: BTreeSet<String>,
     /// What deleted apps last ran, as `name:tag@digest` by their ids.

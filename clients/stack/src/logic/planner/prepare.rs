@@ -259,7 +259,7 @@ fn draft(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Findi
     }
 
     plan::check_ownership(&stack, snapshot, options.adopt, &mut findings);
-    plan::keep_counts(&mut stack, snapshot);
+    choose_counts(&mut stack, &mut settings, snapshot, source, options)?;
     if let Some(project) = source.project() {
         separation::assign(&mut stack, snapshot, project, &options.selection)?;
     }
@@ -349,6 +349,21 @@ fn draft(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Findi
     separate_jobs::note_left_out(&plan, snapshot, &disabled, &mut findings);
     add_file_changes(facts, &mut plan, &directories, options, &mut findings)?;
     Ok((plan, findings))
+}
+
+/// Gives a number of instances to the apps and pods whose files have none.
+fn choose_counts(
+    stack: &mut Stack,
+    settings: &mut StackSettings,
+    snapshot: &Snapshot,
+    source: &Source,
+    options: &Options,
+) -> anyhow::Result<()> {
+    if let Some(project) = source.project() {
+        options.selection.reset_counts(stack, project, &mut settings.counted)?;
+    }
+    plan::keep_counts(stack, snapshot);
+    Ok(())
 }
 
 /// Compares the directories of the services that get a new container with their volumes.

@@ -110,6 +110,31 @@ impl ServiceSelection {
         Ok(())
     }
 
+    /// Docker: a service whose count has left the files returns to one replica. `counted` has the ids of the services that
+    /// the files have scaled, and is brought up to date.
+    pub fn reset_counts(
+        &self,
+        stack: &mut Stack,
+        project: &Project,
+        counted: &mut BTreeSet<String>,
+    ) -> anyhow::Result<()> {
+        let selected = self.resolve(project)?;
+        let single = api::Count::from(1);
+        for (name, index) in indexes(project, stack).into_iter().filter(|(name, _)| selected.contains(name)) {
+            let object = &mut stack.objects[index];
+            let was_counted = counted.remove(&object.id);
+            let Some(app) = object.definition.app_mut() else { continue };
+
+            if was_counted && !app.instances.is_set() {
+                app.instances = single.into();
+            }
+            if !self.scale.contains_key(name) && app.instances.get().is_some_and(|count| *count != single) {
+                counted.insert(object.id.clone());
+            }
+        }
+        Ok(())
+    }
+
     /// The positions of the other services among the stack's objects.
     pub fn skipped(&self, project: &Project, stack: &Stack) -> anyhow::Result<BTreeSet<usize>> {
         let selected = self.resolve(project)?;

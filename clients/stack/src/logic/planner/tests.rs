@@ -209,6 +209,25 @@ fn unchanged_project_needs_one_translation_and_one_dry_run() {
 }
 
 #[test]
+fn a_count_ends_when_it_leaves_the_file_but_outlasts_its_flag() {
+    let plain = "services: {web: {image: a}}";
+    let mut cluster = Cluster::running("services: {web: {image: a, scale: 3}}");
+    let mut deploy = |scale: Option<u32>| {
+        let mut options = Options::default();
+        options.selection.scale.extend(scale.map(|count| ("web".to_owned(), count)));
+        cluster.forget_answers();
+        let (plan, _) = cluster.plan(plain, &options).unwrap();
+        cluster.facts.record.settings = plan.settings;
+        plan.stack.objects[0].definition.count().number()
+    };
+
+    assert_eq!(deploy(None), Some(1));
+    // The cluster keeps its three instances, as if the flag had set them.
+    assert_eq!(deploy(Some(3)), Some(3));
+    assert_eq!(deploy(None), Some(3));
+}
+
+#[test]
 fn a_deploy_names_its_new_workers_without_dependents() {
     let yaml =
         "services: {db: {image: a}, mail: {image: a, depends_on: [db]}, web: {image: a, expose: [80]}}";
