@@ -69,6 +69,12 @@ pub fn id_of(agent_id: &str, path: &str) -> String {
     hex::encode(&hash.as_ref()[..6])
 }
 
+/// Whether the master has a record of a volume, on any agent.
+pub async fn is_recorded(master: &Master, path: &str) -> anyhow::Result<bool> {
+    let list: VolumeList = master.get(&format!("/volumes?path={}", encode(path))).await?;
+    Ok(!list.volumes.is_empty())
+}
+
 /// Waits until the master knows whether an agent has a volume, so that the next command sees a change.
 pub async fn await_report(master: &Master, agent_id: &str, path: &str, exists: bool) -> anyhow::Result<()> {
     let is_there =

@@ -18,10 +18,11 @@ use tokio::time::Instant;
 
 use super::watch;
 use crate::logic::health::outages::{Blocker, Outages};
+use crate::logic::placement::PlacedVolume;
 use crate::logic::planner::removal::{Removal, Stop};
 use crate::logic::planner::snapshot::Key;
 use crate::read::feed::Feed;
-use crate::read::outages;
+use crate::read::{named_volumes, outages};
 use crate::rollout::volumes;
 use crate::{Clients, MAX_PARALLEL, progress};
 
@@ -80,7 +81,7 @@ pub async fn run(clients: &Clients, name: &str, removal: &Removal) -> anyhow::Re
     }
 
     for placed in &removal.volumes {
-        retry(async || volumes::move_to_trash(master, &placed.agent_id, &placed.path).await).await?;
+        retry(async || remove_volume(master, placed).await).await?;
     }
 
     for remark in &removal.remarks {
@@ -100,6 +101,15 @@ pub async fn run(clients: &Clients, name: &str, removal: &Removal) -> anyhow::Re
         ));
     }
     Ok(())
+}
+
+/// Moves a volume to the trash. One that a launch was only about to create has gone with its task.
+async fn remove_volume(master: &Master, placed: &PlacedVolume) -> anyhow::Result<()> {
+    let result = volumes::move_to_trash(master, &placed.agent_id, &placed.path).await;
+    if result.is_err() && !named_volumes::is_recorded(master, &placed.path).await? {
+        return Ok(());
+    }
+    result
 }
 
 /// Deletes a network, unless an agent that is down has addresses in it. The next `apply` then uses it again.
