@@ -34,19 +34,13 @@ pub(super) fn as_job(service: &Object) -> JobDefinition {
         return service.definition.job().cloned().unwrap_or_default();
     };
 
-    let mut docker = app.docker().cloned().unwrap_or_default();
+    let docker = app.docker().cloned().unwrap_or_default();
     let mut secrets = Vec::new();
     let mut volumes = Vec::new();
     for volume in app.container.volumes().iter().cloned() {
-        let is_of_replica =
-            volume.external_name().is_some_and(|name| is_of_app(&format!("/{name}"), &service.id));
         if volume.secret.is_set() {
             let secret = job_secret(&app, volume.secret.as_str());
             secrets.push(JobSecret { file: volume.container_path, file_mode: volume.file_mode, ..secret });
-        } else if is_of_replica {
-            // Docker: a one-off container has anonymous volumes of its own.
-            let parameter = Parameter { key: "volume".into(), value: volume.container_path, unknown: None };
-            docker.parameters.edit().push(parameter);
         } else {
             volumes.push(volume);
         }
@@ -92,6 +86,19 @@ pub(super) fn as_job(service: &Object) -> JobDefinition {
         set_parameter(&mut job, "privileged", "true");
     }
     job
+}
+
+/// Docker: a one-off container has anonymous volumes of its own. `service` is the path of the service.
+pub(super) fn renew_anonymous_volumes(job: &mut JobDefinition, service: &str) {
+    let is_anonymous = |name: &str| is_of_app(&format!("/{name}"), service);
+    let Container { volumes, parameters, .. } = job.container.edit();
+    for volume in volumes.edit().extract_if(.., |volume| volume.external_name().is_some_and(is_anonymous)) {
+        parameters.edit().push(Parameter {
+            key: "volume".into(),
+            value: volume.container_path,
+            unknown: None,
+        });
+    }
 }
 
 /// A job's secret with the source of the app's secret of this name.

@@ -183,7 +183,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         Err(interrupted) => return Ok(interrupted),
     };
 
+    let [path, name] = ids(object.definition.label(LABEL).unwrap_or_default(), &service);
     let mut job = one_off::as_job(&object);
+    one_off::renew_anonymous_volumes(&mut job, &path);
     job.secrets.edit().retain(|secret| variables.iter().all(|(name, _)| secret.variable.get() != Some(name)));
     set_command(&mut job, node.list("command").len(), entrypoint, command);
     if node.get("hostname").is_none() {
@@ -192,7 +194,6 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     }
     set_parameters(&mut job, matches);
 
-    let [path, name] = ids(object.definition.label(LABEL).unwrap_or_default(), &service);
     let mut task = one_off::task(&job, &object.definition).map_err(failed)?;
     task.name = matches.get_one::<String>("name").cloned().unwrap_or_else(|| format!("{name}-run"));
     task.environment.retain(|(name, _)| variables.iter().all(|(override_name, _)| override_name != name));

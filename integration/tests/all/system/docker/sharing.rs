@@ -11,6 +11,7 @@ const TUNNEL: &str = "services:
     image: IMAGE
     network_mode: service:vpn
     stop_grace_period: 2s
+    volumes: [/anon]
     command: sh -c 'httpd -h /etc; end() { echo stopped with $$(ip route | wc -l) routes; exit; }; trap end TERM; sleep 1000 & wait'
   peer: {image: IMAGE, command: sleep 1000}
 ";
@@ -39,6 +40,11 @@ fn guest_never_runs_outside_the_network_of_its_owner() {
     let await_guest = || wait_for("tepui compose exec -T peer wget -qO- vpn/hostname </dev/null", "vpn");
 
     run("tepui team create acme --quota=cpus:4,mem:4GiB && echo COMPOSE_PROJECT_NAME=acme/shop >.env");
+    // Without its owner it fails at once, and its volume is never created.
+    let alone = run("! tepui compose up -d --no-deps app");
+    assert_contains(&alone, &["it uses the network of /acme/shop/vpn, which doesn't run"]);
+    run("tepui compose down");
+
     run("tepui compose up -d");
     await_guest();
     let namespace = cluster.exec("vpn", NAMESPACE);
@@ -72,6 +78,7 @@ fn data_container_lends_its_volumes_after_it_has_exited() {
     run("tepui compose exec -T --index 2 app sh -c 'echo written >/anon/f'");
     assert_eq!(cluster.exec("app", "cat /state/seed /anon/f"), "seed\nwritten");
     assert_eq!(cluster.exec("reader", "ls /state"), "made\nseed");
+    run("tepui compose run -T --entrypoint sh init -c 'test -e /state/seed && ! test -e /state/made'");
 
     let backup = run("tepui compose run -T backup sh -c 'cat /anon/f; ! touch /state/new'");
     assert_contains(&backup, &["written", "Read-only file system"]);
