@@ -79,6 +79,8 @@ class Containers:
         self.skipped: set[str] = set()
         # The services whose last container has exited by itself with 0.
         self.succeeded: set[str] = set()
+        # The services for whose end another one has waited in some step.
+        self.migrations: set[str] = set()
         # Counts every change, to tell whether one has overlapped with an observation.
         self.changes = 0
         self.tasks: set[asyncio.Task[None]] = set()

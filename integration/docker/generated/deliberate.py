@@ -42,12 +42,11 @@ def with_skipped_hooks(project: Project, step: Step, journal: list[Entry]) -> li
     )
     entries = [entry for entry in journal if entry.container.role not in skipped]
     for entry in journal:
+        service = project[entry.container.service]
         hook = {"started": "post_start", "terminated": "pre_stop"}.get(entry.event, "")
-        if (
-            entry.container.role == "service"
-            and hook in skipped
-            and hook in project[entry.container.service].hooks
-        ):
+        # Compose reads the hooks from the files, which lack those of an orphan.
+        is_skipped = hook in skipped or service.is_absent
+        if entry.container.role == "service" and is_skipped and hook in service.hooks:
             entries.append(Entry("started", replace(entry.container, role=hook)))
     return entries
 
@@ -64,12 +63,19 @@ def skipped_on_docker(situation: Situation, step: Step, succeeded: set[str]) -> 
 
 
 @listed_as("one-shot services")
-def lasting_files(project: Project, container: Container, lines: list[str]) -> list[str]:
-    is_job = container.role == "service" and container.service in project.jobs()
+def lasting_files(migrations: set[str], container: Container, lines: list[str]) -> list[str]:
+    is_job = container.role == "service" and container.service in migrations
     fresh = tuple(
         f"{path}/log:" for path in ("/tmp", "/srv/anonymous", "/srv/declared", "/srv/project/modules")
     )
     return [line for line in lines if not (is_job and line.startswith(fresh))]
+
+
+@listed_as("one-shot services")
+def refills_anonymous_volume(situation: Situation, edit: Edit) -> bool:
+    """Whether a migration gets another image, whose files Docker would keep out of its used volumes."""
+    kinds = {mount.kind for mount in situation.project.mounts(edit.service)}
+    return edit.field == "image" and edit.service in situation.jobs and bool(kinds & {"anonymous", "nested"})
 
 
 @listed_as("`network_mode: service:NAME`")
@@ -186,10 +192,22 @@ def recreates_borrower(situation: Situation, command: Command) -> bool:
     )
 
 
+@listed_as("`volumes_from`")
+def repeats_inherited_mount(situation: Situation, edit: Edit) -> bool:
+    """Whether an edit of a borrower's mounts leaves it with the same ones."""
+    before, after = (
+        {mount.kind for mount in project.mounts(edit.service)}
+        for project in (situation.project, situation.project.edited(edit))
+    )
+    return edit.field == "mounts" and bool(situation.project[edit.service].volumes_from) and before == after
+
+
 def is_comparable(situation: Situation, step: Step) -> bool:
     """False if a deliberate difference would decide how the case goes on after this step."""
     if parts_shared_network(situation, step):
         return False
+    if isinstance(step, Edit):
+        return not (refills_anonymous_volume(situation, step) or repeats_inherited_mount(situation, step))
     return not isinstance(step, Command) or not (
         reports_failed_job(situation.project, step)
         or updates_dependencies(situation, step)

@@ -55,18 +55,19 @@ def file_lines(container: Container, lines: Iterable[str]) -> Iterable[tuple[str
         yield f"file: {path} in {title(container)}", text
 
 
-def final_files(project: Project, entry: Entry) -> Iterable[tuple[str, str]]:
+def final_files(containers: Containers, entry: Entry) -> Iterable[tuple[str, str]]:
     """What a container saw before it exited, without the lines that others may just have been writing."""
     container = entry.container
     shared = tuple(f"/srv/{kind}/log:" for kind in SHARED_MOUNTS)
-    shares_all = any(service.volumes_from for service in project.all_services)
+    shares_all = any(service.volumes_from for service in containers.project.all_services)
     lines = [
         line
         for line in entry.files
         if f":{container.service}-" in line
         or not (line.startswith(shared) or (shares_all and "/log:" in line))
     ]
-    pairs = file_lines(container, deliberate.lasting_files(project, container, lines))
+    lines = deliberate.lasting_files(containers.migrations, container, lines)
+    pairs = file_lines(container, deliberate.without_kept_files(containers.project, container, lines))
     return ((subject.replace("file:", "left:"), text) for subject, text in pairs)
 
 
@@ -123,7 +124,7 @@ def history(containers: Containers, step: Step, is_docker: bool) -> Observation:
             pairs.append((f"starts: {title(entry.container)}", edition(entry.container)))
         elif entry.event in ("completed", "failed", "stopped", "killed"):
             pairs.append((f"ends: {title(entry.container)}", entry.event))
-        pairs.extend(final_files(containers.project, entry))
+        pairs.extend(final_files(containers, entry))
 
     if isinstance(step, Command):
         if step.verb in ("up", "start", "run") and "--no-deps" not in step.flags:

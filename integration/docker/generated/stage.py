@@ -126,6 +126,7 @@ class Stage:
         containers = self.containers
         project = containers.project
         containers.journal = []
+        containers.migrations |= project.jobs()
         containers.skipped = (
             deliberate.skipped_on_docker(self.situation, step, containers.succeeded)
             if self.engine.is_docker
