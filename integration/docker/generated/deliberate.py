@@ -58,7 +58,9 @@ def skipped_on_docker(situation: Situation, step: Step, succeeded: set[str]) -> 
         return set(situation.jobs - set(step.services))
     if isinstance(step, Command) and step.verb == "run":
         finished = {name for name in succeeded & situation.started if not situation.project[name].has_port}
-        return finished | (situation.jobs & situation.after(step).jobs)
+        # A service that only now becomes a migration runs on both.
+        jobs = situation.after(step).jobs
+        return (finished - jobs) | (situation.jobs & jobs)
     return set()
 
 
@@ -150,6 +152,13 @@ def asks_for_move(steps: list[Step], agents: int, output: str) -> bool:
     return agents > 1 and has_edit and "Bring them together with `tepui volume move" in output
 
 
+@listed_as("volumes")
+def asks_for_prune(steps: list[Step], output: str) -> bool:
+    """Whether the output of the last step refuses to start a new service on the volume of an orphan."""
+    has_orphan = any(isinstance(step, Edit) and step.field == "is_absent" and step.value for step in steps)
+    return has_orphan and "which is no longer in the files; --prune stops that one first" in output
+
+
 @listed_as("`network_mode: service:NAME`")
 def parts_shared_network(situation: Situation, step: Step) -> bool:
     """Whether a step may end a service, but not those that share its network."""
@@ -179,16 +188,34 @@ def without_kept_files(project: Project, container: Container, lines: list[str])
     ]
 
 
-@listed_as("`volumes_from`")
-def recreates_borrower(situation: Situation, command: Command) -> bool:
-    """Whether Docker may recreate a service only because it has recreated the source of its volumes."""
-    project = situation.project
-    selection = project.selection(command) if command.verb in ("up", "run") else set()
+def renewed(situation: Situation, command: Command) -> set[str]:
+    """The services that may get new containers."""
+    selection = situation.project.selection(command) if command.verb in ("up", "run") else set()
     forced = (set(command.services) or selection) if "--force-recreate" in command.flags else set()
     recreated = (situation.edited | forced) & selection if "--no-recreate" not in command.flags else set()
+    return (selection - situation.created) | recreated
+
+
+@listed_as("`network_mode: service:NAME`")
+def revives_old_guest(situation: Situation, command: Command) -> bool:
+    """Whether a service may restart in its owner's new network before its own update reaches it."""
+    project = situation.project
+    for name, guest in project.services.items():
+        if name in situation.started and guest.network_from in renewed(situation, command):
+            needed = project.with_dependencies([name])
+            has_hook = any("post_start" in project[other].hooks for other in needed - {name})
+            if guest.replicas > 1 or has_hook or project.awaited(needed, [COMPLETED]):
+                return True
+    return False
+
+
+@listed_as("`volumes_from`")
+def recreates_borrower(situation: Situation, command: Command) -> bool:
+    """Whether Docker may recreate a service only because the source of its volumes has a new container."""
+    new = renewed(situation, command)
     return any(
-        s.volumes_from in recreated and name in situation.created - recreated
-        for name, s in project.services.items()
+        s.volumes_from in new and name in situation.created - new
+        for name, s in situation.project.services.items()
     )
 
 
@@ -212,6 +239,7 @@ def is_comparable(situation: Situation, step: Step) -> bool:
         reports_failed_job(situation.project, step)
         or updates_dependencies(situation, step)
         or recreates_borrower(situation, step)
+        or revives_old_guest(situation, step)
         or shares_private_tmpfs(situation.project, step)
         or names_missing_service(situation, step)
     )

@@ -155,8 +155,10 @@ async def replay(setting: Setting, engine: Engine, case: Case, records: list[Rec
             printed = len(stage.output)
             result = await stage.act(expected.step)
             steps = [entry.step for entry in records[: index + 1]]
-            if result == {"exit code": "1"} and deliberate.asks_for_move(
-                steps, len(engine.hosts), stage.output[printed:]
+            output = stage.output[printed:]
+            if result == {"exit code": "1"} and (
+                deliberate.asks_for_move(steps, len(engine.hosts), output)
+                or deliberate.asks_for_prune(steps, output)
             ):
                 return None
 

@@ -86,7 +86,7 @@ def lacks_lender(situation: Situation, command: Command) -> bool:
 def strands_container(situation: Situation, command: Command) -> bool:
     """Whether `down` removes the network of a stopped container, which Docker then fails to start."""
     after = situation.after(command)
-    running = {name for name in after.started if not after.project[name].is_one_shot}
+    running = {name for name in after.started - after.crashed if not after.project[name].is_one_shot}
     needed, kept = (
         {network for name in names for network in after.project[name].networks or ("default",)}
         for names in (after.created, running)

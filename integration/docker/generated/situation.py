@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, replace
 
-from .case import COMPLETED, Command, Edit, Project, Step
+from .case import COMPLETED, Command, Crash, Edit, Project, Step
 
 
 @dataclass(frozen=True)
@@ -17,6 +17,8 @@ class Situation:
     # The services that are deployed as jobs: an active service waits for their end, or once did and they
     # never restart.
     jobs: frozenset[str] = frozenset()
+    # The services that have crashed in some step, and may have stayed down.
+    crashed: frozenset[str] = frozenset()
 
     def after(self, step: Step) -> "Situation":
         if isinstance(step, Edit):
@@ -25,6 +27,8 @@ class Situation:
             return replace(
                 self, project=project, edited=self.edited | {step.service} if is_change else self.edited
             )
+        if isinstance(step, Crash):
+            return replace(self, crashed=self.crashed | {step.service})
         if not isinstance(step, Command):
             return self
 
@@ -35,16 +39,12 @@ class Situation:
             updated = set() if "--no-recreate" in step.flags else added
             staying = {name for name in self.jobs if name not in added or self.project[name].restart == "no"}
             jobs = frozenset(staying | (added & self.project.awaited(self.project.active(step), [COMPLETED])))
-            return Situation(
-                self.project, self.created | added, self.started | added, self.edited - updated, jobs
-            )
+            created, started = self.created | added, self.started | added
+            return replace(self, created=created, started=started, edited=self.edited - updated, jobs=jobs)
         if step.verb in ("start", "restart"):
             return replace(self, started=self.started | (named & self.created))
         if step.verb == "down":
-            removed = {
-                name for name in self.project.services if self.project.with_dependencies([name]) & named
-            }
-            return Situation(
-                self.project, self.created - removed, self.started - removed, self.edited, self.jobs - removed
+            return replace(
+                self, created=self.created - named, started=self.started - named, jobs=self.jobs - named
             )
         return replace(self, started=self.started - named)
