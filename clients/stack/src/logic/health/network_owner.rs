@@ -5,7 +5,8 @@ use client::App;
 use client::stack_apps::refuse_start;
 use client::text::visible;
 
-/// Why a service can't start beside the `apps` of its stack. Its agent would drop each launch, which is no failure.
+/// The error for a service whose network owner is missing from its stack's `apps`, or is scaled to 0. Its tasks would
+/// end as `TASK_DROPPED`, which a deploy doesn't count as failures, so the wait would never end.
 pub fn describe_absent(service: &App, apps: &[App]) -> Option<String> {
     if service.instances == 0 || !service.labels.contains_key(STACK_FORMAT_LABEL) {
         return None;
