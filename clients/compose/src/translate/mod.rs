@@ -80,6 +80,8 @@ pub struct Options {
     pub with_deployed_networks: BTreeSet<String>,
     /// The app or job of each service that is in the cluster already.
     pub deployed: std::collections::BTreeMap<String, api::definition::Definition>,
+    /// Whether the deployed services run as they are, for `--no-recreate`. A job then stays one.
+    pub keeps_deployed: bool,
     /// Whether only the names of objects and volumes are needed, so that the sources of mounts need not be readable,
     /// and nothing is refused.
     pub is_for_removal: bool,

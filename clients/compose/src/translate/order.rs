@@ -41,21 +41,25 @@ pub(super) fn services<'a>(context: &'a Context<'a>) -> Services<'a> {
     services
 }
 
-/// Whether the service's own settings make it a job.
+/// Whether the service is a job although no other waits for its end.
 fn runs_once(service: &Service<'_>, must_be_healthy: bool) -> bool {
     let node = service.node;
     if node.find(&["deploy", "mode"]).and_then(Node::as_str) == Some("replicated-job") {
         return true;
     }
 
-    let policy = node.find(&["deploy", "restart_policy", "condition"]).or(node.get("restart"));
-    let Some(policy) = policy else { return false };
-    let never_restarts = matches!(policy.as_str(), Some("no" | "none"));
+    let Some(deployed) = service.deployed().filter(|deployed| !deployed.is_scheduled_service()) else {
+        return false;
+    };
+    let Some(job) = deployed.job() else { return false };
+    if must_be_healthy || !node.list("ports").is_empty() {
+        return false;
+    }
 
-    // A service that never restarts may be deployed as a job. It stays one once it has succeeded, or it would run again.
-    let job = service.deployed().and_then(api::definition::Definition::job);
-    let has_succeeded = job.is_some_and(|job| !job.last_success.as_str().is_empty());
-    never_restarts && !must_be_healthy && node.list("ports").is_empty() && has_succeeded
+    // A service that never restarts stays a job once it has succeeded, or it would run again.
+    let policy = node.find(&["deploy", "restart_policy", "condition"]).or(node.get("restart"));
+    let never_restarts = matches!(policy.and_then(Node::as_str), Some("no" | "none"));
+    service.context.options.keeps_deployed || (never_restarts && !job.last_success.as_str().is_empty())
 }
 
 /// Refuses names that give an empty ID, or the same ID as another service.

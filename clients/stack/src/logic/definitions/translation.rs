@@ -30,6 +30,7 @@ pub fn options(facts: &Facts, options: &Options, agents: &[AgentState]) -> Step<
     let networks = &facts.snapshot.networks;
     Ok(translate::Options {
         default_memory_limit: options.settings.default_memory_limit,
+        keeps_deployed: options.selection.no_recreate && !options.is_one_off,
         is_for_removal: options.is_for_removal,
         with_deployed_networks: options.with_deployed_networks.clone(),
         dynamic_ports: options.settings.dynamic_ports,
