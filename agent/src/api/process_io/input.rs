@@ -11,7 +11,7 @@ use hyper::body::{Body as _, Frame};
 use model::ContainerId;
 use runtime::WindowSize;
 use security::Caller;
-use serving::server::RequestBody;
+use serving::server::{BodyError, RequestBody};
 use wire::media::{self, BodyFormat, ContentType};
 use wire::recordio::Decoder;
 use wire::v1::TtyInfo;
@@ -49,7 +49,7 @@ struct CallReader {
 }
 
 impl CallReader {
-    async fn frame(&mut self) -> Option<hyper::Result<Frame<Bytes>>> {
+    async fn frame(&mut self) -> Option<Result<Frame<Bytes>, BodyError>> {
         poll_fn(|cx| Pin::new(&mut self.body).poll_frame(cx)).await
     }
 

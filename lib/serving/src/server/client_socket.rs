@@ -7,16 +7,38 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use bytes::{Bytes, BytesMut};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 
 use super::connection::ConnectionHandle;
+use super::http2::PREFACE;
 use super::public_client::PublicClient;
+
+/// Bytes that are read to tell the protocol. Most requests fit, and then need no second read.
+const FIRST_READ: usize = 2048;
 
 /// A client's socket. If the connection is one-way, its end is hidden until all requests are handled.
 pub(super) struct ClientSocket<S> {
     pub(super) stream: S,
     pub(super) connection: ConnectionHandle,
     pub(super) public: Option<PublicClient>,
+    /// Bytes that were read ahead.
+    pub(super) unread: Bytes,
+}
+
+impl<S: AsyncRead + Unpin> ClientSocket<S> {
+    /// Reads ahead until it is clear whether the client speaks HTTP/2.
+    pub(super) async fn starts_http2(&mut self) -> io::Result<bool> {
+        let mut start = BytesMut::with_capacity(FIRST_READ);
+        while start.len() < PREFACE.len() && PREFACE.starts_with(&start) {
+            if self.stream.read_buf(&mut start).await? == 0 {
+                break;
+            }
+        }
+
+        self.unread = start.freeze();
+        Ok(self.unread.starts_with(PREFACE))
+    }
 }
 
 impl<S> ClientSocket<S> {
@@ -50,6 +72,12 @@ impl<S: AsyncRead + Unpin> AsyncRead for ClientSocket<S> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if !self.unread.is_empty() {
+            let length = self.unread.len().min(buffer.remaining());
+            buffer.put_slice(&self.unread.split_to(length));
+            return Poll::Ready(Ok(()));
+        }
+
         let filled_before = buffer.filled().len();
         let result = ready!(Pin::new(&mut self.stream).poll_read(cx, buffer));
         self.note_traffic();
@@ -86,7 +114,7 @@ impl<S: AsyncWrite + Unpin + 'static> AsyncWrite for ClientSocket<S> {
         let result = Pin::new(&mut self.stream).poll_flush(cx);
         ready!(self.written(result, || ()))?;
         // hyper flushes whenever its task is woken, unless it is waiting to write.
-        let ClientSocket { stream, connection, public } = &mut *self;
+        let ClientSocket { stream, connection, public, .. } = &mut *self;
         if let Some(public) = public
             && connection.has_request()
             && public.poll_departure(&*stream, connection, cx).is_ready()

@@ -27,33 +27,33 @@ use tokio::sync::Notify;
 
 use super::client_socket::ClientSocket;
 use super::public_client::PublicClient;
-use super::request_body::{RequestBody, UnreadBody, track};
+use super::request_body::{RequestBody, Source, UnreadBody, track};
 use super::table::{OpenConnection, Shared};
-use super::{Clients, ServerLimits};
+use super::{BoxFuture, Clients, ServerLimits, http2};
 
 /// Largest head of a request in bytes.
-const MAX_HEAD: usize = 64 << 10;
+pub(super) const MAX_HEAD: usize = 64 << 10;
 /// Maximum number of headers in an HTTP/1.1 request of a public client; others have hyper's 100. For each request hyper
 /// allocates two uninitialized arrays of 32 bytes per header, which at this size still come from the allocator's free lists.
 const MAX_PUBLIC_HEADERS: usize = 1000;
-/// An HTTP/2 client that sends nothing for [`KEEP_ALIVE_INTERVAL`] gets a ping, and is disconnected without a response
+/// An HTTP/2 client of the cluster that sends nothing for [`KEEP_ALIVE_INTERVAL`] gets a ping, and is disconnected without a response
 /// within [`KEEP_ALIVE_TIMEOUT`].
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(20);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of concurrent streams of an HTTP/2 connection. An agent may have 144 tunnels to its master on one
 /// connection.
-const MAX_STREAMS: u32 = 160;
+pub(super) const MAX_STREAMS: u32 = 160;
 /// Flow-control window of a stream. It is small, because a master has one connection for each of 50,000 agents, and so
 /// that a small response doesn't wait long behind the data of large ones.
 const WINDOW_SIZE: u32 = 64 << 10;
 /// Flow-control window of a connection. It has room for the windows of all streams, so that streams whose data isn't
 /// read don't block the others.
 const CONNECTION_WINDOW_SIZE: u32 = MAX_STREAMS * WINDOW_SIZE;
-/// Flow-control window of a browser's stream: 40 MB/s with a round trip of 50 ms.
-const BROWSER_WINDOW_SIZE: u32 = 2 << 20;
 /// Time without reading after which a public client's connection counts as idle, even during a request. Otherwise paused
 /// downloads could occupy all connections.
 const PAUSE_UNTIL_IDLE: Duration = Duration::from_secs(10);
+
+type BoxError = Box<dyn Error + Send + Sync>;
 
 /// The part of a server's limits that each connection keeps.
 #[derive(Clone, Copy)]
@@ -307,24 +307,27 @@ pub(super) async fn serve_connection<S, H, F, B>(
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
     let connection = open.handle.clone();
-    let service = service_fn(move |mut request: Request<Incoming>| {
+    let service = move |mut request: Request<Source>| {
         connection.tls_peer().annotate(&mut request);
         let guard = connection.begin_request();
         let (request, unread) = track(request);
         let answer = |response: Response<B>| response.map(|body| ResponseBody { body, _request: guard });
         let answered = handler(request, connection.clone());
         let connection_handle = connection.clone();
-        answered.then(|response| after(unread, connection_handle, Ok::<_, Infallible>(answer(response))))
-    });
+        answered.then(|response| after(unread, connection_handle, answer(response)))
+    };
 
-    let stream = ClientSocket {
+    let socket = ClientSocket {
         stream,
         connection: open.handle.clone(),
         public: (settings.clients == Clients::Public).then(PublicClient::default),
+        unread: Bytes::new(),
     };
-    let serving =
-        builder(settings.clients).serve_connection_with_upgrades(TokioIo::new(stream), service).into_owned();
-    let mut serving = Box::pin(end.watch(serving));
+    let mut serving = if settings.clients == Clients::Cluster {
+        serve_with_hyper(socket, service, end, settings.clients)
+    } else {
+        Box::pin(serve_browser(socket, service, end, settings.clients))
+    };
 
     let connection = &*open.handle.0;
     let mut closed = pin!(connection.close.notified());
@@ -349,6 +352,55 @@ pub(super) async fn serve_connection<S, H, F, B>(
     if let Err(error) = done {
         tracing::debug!(peer = %connection.peer, %error, "a connection failed");
     }
+}
+
+/// Serves a browser or a public client. Its HTTP/2 has no pings: on a slow line they wait too long behind a download, and TCP
+/// keepalive finds lost clients.
+async fn serve_browser<S, H, F, B>(
+    mut socket: ClientSocket<S>,
+    service: H,
+    end: Watcher,
+    clients: Clients,
+) -> Result<(), BoxError>
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    H: Fn(Request<Source>) -> F + Send + Sync + 'static,
+    F: Future<Output = Response<B>> + Send + 'static,
+    B: Body<Data = Bytes> + Send + Unpin + 'static,
+    B::Error: Into<BoxError>,
+{
+    let connection = socket.connection.clone();
+    let is_http2 = tokio::select! {
+        biased;
+        is_http2 = socket.starts_http2() => is_http2?,
+        () = connection.server_ends() => return Ok(()),
+    };
+
+    if is_http2 {
+        let service = move |request: Request<_>| service(request.map(Source::Http2));
+        return Ok(Box::pin(http2::serve(socket, connection, service)).await?);
+    }
+    serve_with_hyper(socket, service, end, clients).await
+}
+
+fn serve_with_hyper<S, H, F, B>(
+    socket: ClientSocket<S>,
+    service: H,
+    end: Watcher,
+    clients: Clients,
+) -> BoxFuture<Result<(), BoxError>>
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    H: Fn(Request<Source>) -> F + Send + Sync + 'static,
+    F: Future<Output = Response<B>> + Send + 'static,
+    B: Body<Data = Bytes> + Send + Unpin + 'static,
+    B::Error: Into<BoxError>,
+{
+    let service = service_fn(move |request: Request<Incoming>| {
+        service(request.map(Source::Hyper)).map(Ok::<_, Infallible>)
+    });
+    let serving = builder(clients).serve_connection_with_upgrades(TokioIo::new(socket), service).into_owned();
+    Box::pin(end.watch(serving))
 }
 
 fn builder(clients: Clients) -> Builder<Executor> {
@@ -376,14 +428,6 @@ fn builder(clients: Clients) -> Builder<Executor> {
     if clients == Clients::Public {
         builder.http1().half_close(true).max_headers(MAX_PUBLIC_HEADERS);
     }
-    if clients != Clients::Cluster {
-        builder
-            .http2()
-            .initial_stream_window_size(BROWSER_WINDOW_SIZE)
-            .max_header_list_size(u32::try_from(MAX_HEAD).unwrap_or(u32::MAX))
-            // On a slow line a ping waits too long behind a download. TCP keepalive finds lost clients.
-            .keep_alive_interval(None);
-    }
     builder
 }
 
@@ -406,7 +450,8 @@ mod tests {
         let _request = connection.begin_request();
         let (stream, mut client) = tokio::io::duplex(1);
         let public = Some(PublicClient::default());
-        let mut socket = ClientSocket { stream, connection: connection.clone(), public };
+        let mut socket =
+            ClientSocket { stream, connection: connection.clone(), public, unread: Bytes::new() };
         let start = Instant::now();
         let is_idle_later = || connection.idle_order(Instant::now() + PAUSE_UNTIL_IDLE).is_some();
         socket.write_all(b"a").await.unwrap();

@@ -3,6 +3,7 @@
 mod client_socket;
 mod connection;
 mod diversion;
+mod http2;
 mod listener;
 mod proxy_protocol;
 mod public_client;
@@ -36,7 +37,7 @@ pub use connection::ConnectionHandle;
 pub use diversion::Diversion;
 pub use listener::{Listener, listen, listen_for_browsers, notice_lost_peer};
 pub use proxy_protocol::ProxyProtocol;
-pub use request_body::RequestBody;
+pub use request_body::{BodyError, RequestBody};
 pub use workers::Workers;
 
 /// Time for a public client that connected just before a shutdown to send its request. hyper closes a connection

@@ -16,6 +16,8 @@ use hyper::body::Incoming;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
+use super::http2::Upload;
+
 /// Largest unread rest of a body that is read, and the timeout for that.
 const MAX_UNREAD: u64 = 8 << 20;
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,16 +31,63 @@ static LINGERING: Semaphore = Semaphore::const_new(32);
 /// Body of a request; empty by default.
 #[derive(Debug, Default)]
 pub struct RequestBody {
-    body: Option<Incoming>,
+    body: Option<Source>,
     unread: Option<UnreadBody>,
+}
+
+/// Why the body of a request can't be read.
+#[derive(Debug, thiserror::Error)]
+pub enum BodyError {
+    #[error(transparent)]
+    Hyper(#[from] hyper::Error),
+    #[error("error reading a body from connection")]
+    Http2(#[from] h2::Error),
+    #[error("too many uploads wait to be read")]
+    Overloaded,
+}
+
+/// A body as one of the two HTTP libraries receives it.
+#[derive(Debug)]
+pub(super) enum Source {
+    Hyper(Incoming),
+    Http2(Upload),
+}
+
+impl Body for Source {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        match self.get_mut() {
+            Source::Hyper(body) => Pin::new(body).poll_frame(cx).map_err(BodyError::from),
+            Source::Http2(body) => Pin::new(body).poll_frame(cx),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            Source::Hyper(body) => body.is_end_stream(),
+            Source::Http2(body) => body.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            Source::Hyper(body) => body.size_hint(),
+            Source::Http2(body) => body.size_hint(),
+        }
+    }
 }
 
 /// Receives the body of a request whose handler has dropped it before its end.
 #[derive(Clone, Debug, Default)]
-pub(super) struct UnreadBody(Arc<Mutex<Option<Incoming>>>);
+pub(super) struct UnreadBody(Arc<Mutex<Option<Source>>>);
 
 /// Wraps the body of a request. The second value is none if no rest of it will have to be read.
-pub(super) fn track(request: Request<Incoming>) -> (Request<RequestBody>, Option<UnreadBody>) {
+pub(super) fn track(request: Request<Source>) -> (Request<RequestBody>, Option<UnreadBody>) {
     // A client that waits for `100 Continue` sends no body after an error response. A gRPC client accepts the response
     // at any time, and its stream of messages may have no end.
     let is_grpc = |kind: &HeaderValue| kind.as_bytes().starts_with(b"application/grpc");
@@ -85,12 +134,12 @@ impl UnreadBody {
 
 impl Body for RequestBody {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = BodyError;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         match &mut self.body {
             Some(body) => Pin::new(body).poll_frame(cx),
             None => Poll::Ready(None),

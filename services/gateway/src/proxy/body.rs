@@ -12,7 +12,7 @@ use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use locking::lock;
-use serving::server::RequestBody;
+use serving::server::{BodyError, RequestBody};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
 use super::connection::Connection;
@@ -166,12 +166,12 @@ impl Drop for OutgoingBody {
 
 impl Body for OutgoingBody {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = BodyError;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         if let Some(held) = &mut self.held {
             if !held.is_accepted.load(Ordering::Relaxed) {
                 ready!(held.timer.get_or_insert_with(|| Box::pin(sleep(CONTINUE_TIMEOUT))).as_mut().poll(cx));

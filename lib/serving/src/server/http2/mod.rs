@@ -1,0 +1,136 @@
+//! Serves HTTP/2 to browsers and public clients, on h2 itself. hyper has one fixed window for all streams, which is either too
+//! small for a distant upload or too large for 160 of them; `uploads` adapts it.
+
+mod responses;
+mod uploads;
+
+use std::error::Error;
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use http::{Request, Response};
+use http_body::Body;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::connection::{ConnectionHandle, MAX_HEAD, MAX_STREAMS};
+use uploads::{CONNECTION_WINDOW, MAX_WINDOW, Uploads};
+
+pub(super) use uploads::Upload;
+
+/// What a client of HTTP/2 sends first (RFC 9113, 3.4).
+pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// Bytes that h2 reads from the socket before its frames are moved out.
+const READ_PER_TURN: usize = 64 << 10;
+/// h2 ends a connection if its unread small frames exceed this, at 256 bytes each. A turn of one-byte frames takes 1.7 MB.
+const SMALL_FRAME_BUDGET: usize = 8 << 20;
+/// Bytes of a response that may wait in h2 for the socket.
+const SEND_BUFFER: usize = 64 << 10;
+
+/// Serves the requests of a connection until it ends, or until the open ones have finished after a shutdown.
+pub(super) async fn serve<S, H, F, B>(
+    socket: S,
+    handle: ConnectionHandle,
+    handler: H,
+) -> Result<(), h2::Error>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+    H: Fn(Request<Upload>) -> F,
+    F: Future<Output = Response<B>> + Send + 'static,
+    B: Body<Data = Bytes> + Send + Unpin + 'static,
+    B::Error: Into<Box<dyn Error + Send + Sync>>,
+{
+    // Declared before the connection, so that it is dropped afterwards, and passes the connection's end on to the bodies.
+    let mut uploads = Uploads::default();
+    let allowance = Arc::new(AtomicUsize::new(READ_PER_TURN));
+    let mut connection = h2::server::Builder::new()
+        .initial_window_size(MAX_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .data_frame_budget(SMALL_FRAME_BUDGET)
+        .max_concurrent_streams(MAX_STREAMS)
+        .max_header_list_size(u32::try_from(MAX_HEAD).unwrap_or(u32::MAX))
+        .max_send_buffer_size(SEND_BUFFER)
+        .handshake(RationedSocket { socket, allowance: allowance.clone() })
+        .await?;
+
+    let mut shutdown = pin!(handle.server_ends().fuse());
+    let mut window = MAX_WINDOW;
+    poll_fn(|cx| {
+        allowance.store(READ_PER_TURN, Ordering::Relaxed);
+        if shutdown.as_mut().poll(cx).is_ready() {
+            connection.graceful_shutdown();
+        }
+
+        loop {
+            while let Poll::Ready(accepted) = connection.poll_accept(cx) {
+                let Some((request, responder)) = accepted.transpose()? else { return Poll::Ready(Ok(())) };
+                background::spawn(responses::send(handler(uploads.accept(request)), responder));
+            }
+
+            // h2 refuses a change until the client has acknowledged the one before, which causes another turn.
+            let wanted = uploads.receive();
+            if wanted == window || connection.set_initial_window_size(wanted).is_err() {
+                return Poll::Pending;
+            }
+            window = wanted;
+        }
+    })
+    .await
+}
+
+/// A socket that yields once its allowance is used up. Otherwise h2 would read for as long as a fast client sends.
+struct RationedSocket<S> {
+    socket: S,
+    allowance: Arc<AtomicUsize>,
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for RationedSocket<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let allowance = self.allowance.load(Ordering::Relaxed);
+        if allowance == 0 {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+
+        let filled_before = buffer.filled().len();
+        ready!(Pin::new(&mut self.socket).poll_read(cx, buffer))?;
+        let length = buffer.filled().len() - filled_before;
+        self.allowance.store(allowance.saturating_sub(length), Ordering::Relaxed);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for RationedSocket<S> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.socket).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.socket).poll_write_vectored(cx, parts)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.socket.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_shutdown(cx)
+    }
+}
