@@ -34,6 +34,7 @@ pub mod project_files;
 pub mod random;
 pub mod releases;
 pub mod replicas;
+pub mod request_drains;
 pub mod resources;
 pub mod role;
 pub mod sandbox;

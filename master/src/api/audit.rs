@@ -40,6 +40,8 @@ fn default_path(route: Route, uri: &Uri) -> Option<Path> {
         Route::Secrets => Some(Path::of(&routes::subpath(uri.path()).ok()?.join("/"))),
         Route::Access(AccessPage::Tokens)
         | Route::AcmeChallenges
+        | Route::Drain
+        | Route::DrainReport
         | Route::Ingress
         | Route::Maintenance(_)
         | Route::Networks

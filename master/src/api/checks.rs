@@ -68,8 +68,8 @@ impl Route {
                 by_method(Check::Filter(&[Action::ListSecrets]), Check::Objects(&[Action::ChangeSecret]))
             }
             // `ChangeNetworks` is borrowed here because it needs the same role: edit for the whole cluster.
-            Route::AcmeChallenges => Check::Gate(&[Action::ChangeNetworks]),
-            Route::Ingress => Check::Gate(&[Action::ViewServers]),
+            Route::AcmeChallenges | Route::Drain => Check::Gate(&[Action::ChangeNetworks]),
+            Route::Ingress | Route::DrainReport => Check::Gate(&[Action::ViewServers]),
             Route::Traffic => {
                 by_method(Check::Objects(&[Action::ViewApp]), Check::Gate(&[Action::ViewServers]))
             }

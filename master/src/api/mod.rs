@@ -25,6 +25,7 @@ mod operator;
 mod overview;
 mod process;
 mod quota;
+mod request_drains;
 mod reservations;
 mod routes;
 mod scheduler;
@@ -120,6 +121,7 @@ pub struct Api {
     pub operations: crate::service::OperationBoard,
     challenges: watch::Sender<acme::Challenges>,
     pub gateways: crate::service::Gateways,
+    request_drains: request_drains::RequestDrains,
     traffic: Mutex<traffic::TrafficHistory>,
 }
 
@@ -162,6 +164,7 @@ impl Api {
             operations: Default::default(),
             challenges: watch::Sender::default(),
             gateways: Default::default(),
+            request_drains: Default::default(),
             traffic: Mutex::default(),
         })
     }
@@ -187,7 +190,7 @@ impl Api {
         let peer = connection.peer().ip();
         audit::describe_route(route.ok(), request.uri());
         // Gateways go on reporting to their last leader while there is none.
-        if matches!(route, Ok(Route::Traffic)) && !*self.leading.borrow() {
+        if matches!(route, Ok(Route::Traffic | Route::DrainReport)) && !*self.leading.borrow() {
             serving::audit::set_is_change(false);
         }
 
@@ -268,6 +271,8 @@ impl Api {
             Route::Offers => overview::explain(self, request.uri(), caller).await,
             Route::AcmeChallenges => Box::pin(acme::handle(self, request, &connection)).await,
             Route::Ingress => Box::pin(ingress::handle(self, request, &caller, &connection)).await,
+            Route::Drain => Box::pin(request_drains::drain(self, request, &connection)).await,
+            Route::DrainReport => Box::pin(request_drains::report(self, request, &caller, &connection)).await,
             Route::Traffic => Box::pin(traffic::handle(self, request, &caller)).await,
             Route::Stacks => stacks::handle(self, request, caller).await,
             Route::Releases => stacks::releases(self, request, caller).await,

@@ -41,6 +41,8 @@ pub enum Route {
     PullImage,
     AcmeChallenges,
     Ingress,
+    Drain,
+    DrainReport,
     Traffic,
     Vips,
     Volumes,
@@ -97,6 +99,7 @@ impl Route {
             // Mesos: also for reading.
             Route::Quota | Route::Weights => Some(READWRITE),
             Route::AcmeChallenges | Route::Ingress | Route::PullImage => Some(READWRITE),
+            Route::Drain | Route::DrainReport => Some(READWRITE),
             // Only those who may change a stack read its releases.
             Route::Releases => Some(READWRITE),
             Route::Offers | Route::Problems | Route::Traffic => Some(READONLY),
@@ -140,6 +143,8 @@ pub const ROUTES: &[(&str, Route)] = &[
     ("frameworks", Route::Legacy(LegacyEndpoint::Frameworks)),
     ("health", Route::Health),
     ("images/pull", Route::PullImage),
+    ("ingress/drain", Route::Drain),
+    ("ingress/drain/report", Route::DrainReport),
     ("isolation/ingress", Route::Ingress),
     ("logging/toggle", Route::Process(ProcessPage::Logging)),
     ("machine/down", Route::Maintenance(MaintenancePage::MachineDown)),

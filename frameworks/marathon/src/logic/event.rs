@@ -41,6 +41,8 @@ pub enum CheckEvent {
     Listeners(InstanceId, Option<Listeners>),
     /// Why the question where an instance listens got no answer this time.
     ListenersFailed(InstanceId, String),
+    /// The ingress has no open request to an instance any more.
+    Drained(InstanceId),
     /// The quotas of roles, as the master reports them while instances wait.
     Quotas(Arc<Quotas>),
     /// The agents that the master lists as deactivated, while an app on all agents waits.

@@ -1,4 +1,7 @@
 //! Stops instances: load balancers are informed first, and instances that may have clients get their KILL later.
+//!
+//! Most clients get the whole drain delay, since nothing tells when they have finished. The ingress does tell, and holds new
+//! requests meanwhile. So an instance that it uses to the end, such as the only one of a service, waits just for its open requests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -70,13 +73,20 @@ impl State {
     pub(super) fn stop(&mut self, now: Moment, id: &InstanceId, out: &mut Vec<Effect>) {
         let default_delay = self.settings.drain_delay;
         let needs_drain = self.needs_drain(id);
+        let stop_timeout = self.rollout(&id.app).and_then(|rollout| rollout.stop_timeout);
         self.note_peers(id);
         let Some(instance) = self.instances.get_mut(id) else { return };
-        let delay = if needs_drain { instance.drain_delay(default_delay) } else { Duration::ZERO };
+
+        let drain_delay = instance.drain_delay(default_delay);
+        let delay = if needs_drain { drain_delay } else { Duration::ZERO };
+        let request_timeout = drain_delay.min(stop_timeout.unwrap_or(drain_delay));
         if !delay.is_zero() && instance.spec.is_balanced_service() {
             let agent = instance.record.agent.id.clone();
             out.push(Effect::ReportReadiness { task: id.task_id_of(None), agent, is_ready: false });
+        } else if !request_timeout.is_zero() && instance.is_serving() && instance.spec.has_http_route() {
+            instance.request_timeout = Some(request_timeout);
         }
+
         instance.record.stopping = Some(Version::default().next(now.wall + delay));
         instance.kill_at = Some(now + delay);
         instance.save(id, out);
@@ -103,8 +113,25 @@ impl State {
         let app_stays = self.desired(&id.app).is_some_and(|goal| goal.count.number() != Some(0));
         let mut others =
             super::state::instances_of(&self.instances, &id.app).filter(|(other, _)| *other != id);
-        instance.spec.options().drain_delay.is_some()
+        (instance.spec.options().drain_delay.is_some() && !instance.spec.has_http_route())
             || (app_stays && others.any(|(_, other)| other.record.stopping.is_none() && other.is_serving()))
+    }
+
+    fn drain_requests(&mut self, now: Moment, id: &InstanceId, timeout: Duration) {
+        let Some(instance) = self.instances.get_mut(id) else { return };
+        instance.request_timeout = None;
+        instance.kill_at = Some(now + timeout);
+        self.timers.insert((now + timeout, Timer::Kill(id.clone())));
+        self.request_drains.insert(id.clone(), timeout);
+    }
+
+    pub(super) fn on_drained(&mut self, now: Moment, id: &InstanceId, out: &mut Vec<Effect>) {
+        if self.request_drains.remove(id).is_some()
+            && let Some(instance) = self.instances.get_mut(id)
+        {
+            instance.kill_at = Some(now.instant);
+            self.kill_if_due(now, id, out);
+        }
     }
 
     /// Sends a KILL to an instance whose drain time is over. Each later status sends another KILL, since the last one
@@ -114,6 +141,10 @@ impl State {
         let is_due = instance.kill_at.is_some_and(|when| when <= now);
         if !is_due || instance.last_kill.is_some_and(|last| now < last + MIN_KILL_INTERVAL) {
             return;
+        }
+
+        if let Some(timeout) = instance.request_timeout {
+            return self.drain_requests(now, id, timeout);
         }
 
         let stop_timeout = self.rollout(&id.app).and_then(|rollout| rollout.stop_timeout);

@@ -139,6 +139,7 @@ impl State {
             launch_checks: CowMap::new(),
             writers: CowMap::new(),
             port_probes: CowMap::new(),
+            request_drains: CowMap::new(),
             quotas: Default::default(),
             last_offers: CowMap::new(),
             failing_agents: Default::default(),
@@ -211,6 +212,7 @@ impl State {
             Event::Check(CheckEvent::ListenersFailed(instance, error)) => {
                 self.on_listeners_failed(now, &instance, &error, out);
             }
+            Event::Check(CheckEvent::Drained(instance)) => self.on_drained(now, &instance, out),
             Event::Check(CheckEvent::Quotas(quotas)) => {
                 self.quotas = quotas;
                 self.dirty.extend(self.pending.keys().cloned());
@@ -273,6 +275,7 @@ impl State {
             launch_checks: self.launch_checks.clone(),
             writers: self.writers.clone(),
             port_probes: self.port_probes.clone(),
+            request_drains: self.request_drains.clone(),
             quotas: self.quotas.clone(),
             deployments: self.deployments.clone(),
             last_offers: self.last_offers.clone(),

@@ -347,6 +347,8 @@ pub struct InstanceState {
     pub(super) launched_at: Instant,
     pub(super) started_at: Option<Instant>,
     pub(super) kill_at: Option<Instant>,
+    /// How long its open requests at the ingress may delay the KILL that is due at `kill_at`.
+    pub(super) request_timeout: Option<Duration>,
     /// When the last status arrived, or when it was launched.
     pub(super) last_status: Instant,
     /// When its image was pulled and its container created.
@@ -520,6 +522,7 @@ pub struct State {
     pub(super) launch_checks: LaunchChecks,
     pub(super) writers: Writers,
     pub(super) port_probes: CowMap<PathId, Vec<PortProbe>>,
+    pub(super) request_drains: CowMap<InstanceId, Duration>,
     pub(super) quotas: Arc<Quotas>,
     /// The last offer of each agent, used to explain why instances wait.
     pub(super) last_offers: CowMap<AgentId, LastOffer>,
@@ -568,6 +571,8 @@ pub struct View {
     pub(super) writers: Writers,
     /// The instances of each app whose agents are to be asked where they listen.
     pub port_probes: CowMap<PathId, Vec<PortProbe>>,
+    /// The instances whose KILL waits for their open requests at the ingress, each with its timeout.
+    pub request_drains: CowMap<InstanceId, Duration>,
     pub quotas: Arc<Quotas>,
     pub deployments: CowMap<DeploymentId, Deployment>,
     pub last_offers: CowMap<AgentId, LastOffer>,

@@ -43,6 +43,7 @@ impl State {
 
         if have_all_ended {
             self.instances.remove(id);
+            self.request_drains.remove(id);
             self.release_addresses(id, &instance.record);
             self.remove_writer(id, &instance);
             self.on_resident_end(now, id, &instance.record);

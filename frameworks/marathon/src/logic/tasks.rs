@@ -405,6 +405,7 @@ impl InstanceState {
             launched_at,
             started_at: record.started.map(|started| instant_of(now, started)),
             kill_at: None,
+            request_timeout: None,
             last_status: launched_at,
             tasks: InstanceTask::all(&record, &spec, session),
             phase: record.stored_phase(now),

@@ -16,6 +16,7 @@ mod listeners;
 mod probe;
 mod pulls;
 pub(crate) mod quotas;
+mod request_drains;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -111,6 +112,7 @@ impl Service for MarathonService {
         parts.spawn(launch_checks::run(event_loop.clone(), master.clone()));
         parts.spawn(listeners::run(event_loop.clone(), master.clone()));
         parts.spawn(pulls::run(event_loop.clone(), master.clone()));
+        parts.spawn(request_drains::run(event_loop.clone(), master.clone()));
         parts.spawn(quotas::run(event_loop.clone(), master));
         Ok((LeaderHandle { event_loop, events, claims, since: clock::now().instant }, parts))
     }

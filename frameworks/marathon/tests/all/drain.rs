@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use marathon::api::json::Embed;
-use marathon::logic::{Effect, InstanceId, NoticeKind, PathId, Settings};
+use marathon::logic::{CheckEvent, Effect, Event, InstanceId, NoticeKind, PathId, Settings};
 use model::TaskState;
 use serde_json::{Value, json};
 
@@ -90,6 +90,36 @@ fn app_can_override_the_drain_delay() {
     scheduler.delete("/web");
     assert!(kills(&scheduler.wait(50)).is_empty());
     assert_eq!(kills(&scheduler.wait(10)), [id]);
+}
+
+/// The only instance of a Compose service with a route is being stopped.
+fn stopping_site() -> (Scheduler, InstanceId) {
+    let labels = json!({
+        model::services::STACK_LABEL: "shop",
+        api::labels::STACK_FORMAT_LABEL: "2",
+        "traefik.http.routers.web.rule": "Host(`shop.test`)",
+        "traefik.http.services.web.loadbalancer.server.port": "80",
+        "traefik.enable": "true",
+    });
+    let (mut scheduler, id) = running(json!({"cmd": "run 1", "ports": [], "labels": labels}));
+    assert!(kills(&scheduler.put("/web", json!({"instances": 0}))).is_empty());
+    assert!(scheduler.view().request_drains.contains(&id));
+    (scheduler, id)
+}
+
+#[test]
+fn a_site_is_killed_as_soon_as_its_open_requests_have_finished() {
+    let (mut scheduler, id) = stopping_site();
+
+    assert_eq!(kills(&scheduler.step(Event::Check(CheckEvent::Drained(id.clone())))), [id]);
+}
+
+#[test]
+fn open_requests_delay_the_kill_by_the_drain_delay_at_most() {
+    let (mut scheduler, id) = stopping_site();
+
+    assert!(kills(&scheduler.wait(3)).is_empty());
+    assert_eq!(kills(&scheduler.wait(2)), [id]);
 }
 
 #[test]

@@ -14,7 +14,8 @@ use security::access::{Action, Object, Path};
 use serde_json::json;
 
 use super::{
-    Api, HttpRequest, HttpResult, bad_request, empty, is_read, json_response, not_allowed, query_of,
+    Api, ErrorResponse, HttpRequest, HttpResult, bad_request, empty, is_read, json_response, not_allowed,
+    query_of,
 };
 
 pub use history::TrafficHistory;
@@ -27,17 +28,28 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: &Caller) -> HttpRes
     if request.method() != Method::POST {
         return Err(not_allowed(request.method(), "GET, POST"));
     }
-    // As for `/isolation/ingress`, the role view is enough for a separate gateway, but not for a user's request that it
-    // passes on. The gateways of `tepui server` have all roles.
-    if api.about.config.servers.is_some() || request.headers().contains_key("x-forwarded-for") {
-        api.policy().require(&caller.subject(), Action::ChangeNetworks, &Object::cluster())?;
-    }
+    api.require_gateway(&request, caller)?;
     // Reports would crowd all other entries out of the audit log.
     serving::audit::set_is_change(false);
     let example = r#"{"gateway": "10.0.0.1:8000", "number": 0, "apps": []}"#;
     let report: TrafficReport = api.read_json(request, example).await?;
     lock(&api.traffic).record(Instant::now(), &report);
     Ok(empty(StatusCode::OK))
+}
+
+impl Api {
+    /// As for `/isolation/ingress`, the role view is enough for a separate gateway, but not for a user's request that it
+    /// passes on. The gateways of `tepui server` have all roles.
+    pub(super) fn require_gateway(
+        &self,
+        request: &HttpRequest,
+        caller: &Caller,
+    ) -> Result<(), ErrorResponse> {
+        if self.about.config.servers.is_some() || request.headers().contains_key("x-forwarded-for") {
+            self.policy().require(&caller.subject(), Action::ChangeNetworks, &Object::cluster())?;
+        }
+        Ok(())
+    }
 }
 
 fn read(api: &Api, request: &HttpRequest, caller: &Caller) -> HttpResult {

@@ -19,12 +19,13 @@ use super::instances::Instance;
 use super::outcomes::Recording;
 use super::routes::Route;
 use super::sticky;
-use crate::proxy::{ClientInfo, FailureCause, Unsent, Upstream, UsedUpstream};
+use crate::proxy::{ClientInfo, FailureCause, Standing, Unsent, Upstream, UsedUpstream};
 
 /// The client of a request.
 pub(super) struct Visit<'a> {
     pub(super) connection: &'a ConnectionHandle,
     pub(super) client: &'a ClientInfo,
+    pub(super) target: Target,
     /// The instances that its cookies name, if the route is sticky.
     pub(super) sticky_cookies: Vec<String>,
     /// Set for a public client of a default route. The apps of other routes see the gateway's address.
@@ -53,13 +54,15 @@ impl Handler {
     ) -> Result<Response<Body>, Unsent> {
         let pinned = self.proxy.pinned(visit.connection, visit.client);
         let pinned = pinned.into_iter().filter_map(|address| route.instances.cookie_at(address));
-        let instances = route.instances.choose(pinned.chain(visit.sticky_cookies.iter().map(String::as_str)));
+        let instances =
+            route.instances.choose_open(pinned.chain(visit.sticky_cookies.iter().map(String::as_str)));
         let upstreams: Vec<Upstream> =
             instances.iter().map(|instance| upstream(route, instance, visit)).collect();
 
         *used_instance = upstreams.first().map(|upstream| upstream.address);
+        let standing = |index: usize| self.standing(route, instances[index], visit);
         let mut response =
-            self.proxy.try_forward(request, &upstreams, visit.connection, visit.client).await?;
+            self.proxy.try_forward(request, &upstreams, &standing, visit.connection, visit.client).await?;
         // Without the extension, the first upstream has answered.
         let used = response.extensions().get::<UsedUpstream>().map_or(0, |used| used.0);
         *used_instance = upstreams.get(used).map(|upstream| upstream.address);
@@ -78,30 +81,52 @@ impl Handler {
         Ok(response)
     }
 
+    /// What has become of an instance since a request of `route` was sent to it.
+    fn standing(&self, route: &Route, instance: &Instance, visit: &Visit<'_>) -> Standing {
+        if !self.routes.borrow().present_tasks.contains(&instance.task) {
+            return Standing::Lost;
+        }
+
+        let has_other = self.find_successor(route, visit).is_some_and(|current| {
+            let others = current.instances.choose_open(std::iter::empty());
+            others.iter().any(|other| other.task != instance.task && !other.load.is_host_lost())
+        });
+        if has_other { Standing::Replaceable } else { Standing::Needed }
+    }
+
     /// Sends a request that has reached no instance of `route` as soon as there is one, or else answers with an error.
-    /// Without a `target` it doesn't wait.
     pub(super) async fn wait_and_send(
         &self,
         mut route: Arc<Route>,
         mut request: Unsent,
-        target: Option<&Target>,
         visit: &Visit<'_>,
         recording: &mut Recording,
     ) -> Response<Body> {
-        let Some(target) = target else { return self.refuse(&route, request, recording) };
-        let began = route.outage.begin(Instant::now());
+        // The attempt may have taken seconds. An instance that has appeared meanwhile needs no waiting.
+        if let Some(current) = self.find_successor(&route, visit)
+            && !Arc::ptr_eq(&current, &route)
+            && !visit.connection.has_client_closed().await
+        {
+            route = recording.route.insert(current).clone();
+            match self.send(&route, request, visit, &mut recording.instance).await {
+                Ok(response) => return response,
+                Err(unsent) => request = unsent,
+            }
+        }
 
-        while let Some(patience) = self.waiting_room.patience(began, Instant::now()) {
-            let Some(place) = self.waiting_room.enter(&route.outage, request.body_length()) else { break };
+        let began = route.outage.begin(Instant::now());
+        let outages = route.app_outages.clone();
+        while let Some(patience) = self.waiting_room.patience(outages.counted_from(began), Instant::now()) {
+            let Some(place) = self.waiting_room.enter(&outages, request.body_length()) else { break };
             recording.begin_wait();
             // After the timeout, a last attempt finds the cause.
-            let _ = timeout(patience, self.wait_for_instance(&route, target, visit, recording)).await;
+            let _ = timeout(patience, self.wait_for_instance(&route, visit, recording)).await;
             // A client that has left may send its request again, and then both would run.
             let has_left = visit.connection.has_client_closed().await;
             recording.end_wait();
             drop(place);
 
-            let Some(current) = self.find_successor(&route, target, visit) else { break };
+            let Some(current) = self.find_successor(&route, visit) else { break };
             if has_left {
                 break;
             }
@@ -115,22 +140,16 @@ impl Handler {
     }
 
     /// Returns when the request's route has an instance that accepts connections, or when it has no successor.
-    async fn wait_for_instance(
-        &self,
-        former: &Route,
-        target: &Target,
-        visit: &Visit<'_>,
-        recording: &mut Recording,
-    ) {
+    async fn wait_for_instance(&self, former: &Route, visit: &Visit<'_>, recording: &mut Recording) {
         let since = Instant::now();
         let mut tables = self.routes.clone();
         loop {
             tables.mark_unchanged();
-            let Some(route) = self.find_successor(former, target, visit) else { return };
+            let Some(route) = self.find_successor(former, visit) else { return };
             recording.route = Some(route.clone());
 
             let mut probes = FuturesUnordered::new();
-            for instance in route.instances.choose(std::iter::empty()) {
+            for instance in route.instances.choose_open(std::iter::empty()) {
                 probes.push(instance.probe.wait_until_open(
                     &self.proxy,
                     upstream(&route, instance, visit),

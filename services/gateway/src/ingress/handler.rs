@@ -124,7 +124,7 @@ impl Handler {
             return with_cause(text(StatusCode::SERVICE_UNAVAILABLE, &why), Cause::RouteClosed);
         }
 
-        let target = self.waiting_room.is_open().then(|| Target::new(&request, app_port));
+        let target = Target::new(&request, app_port);
         let mut cors = CorsHeaders::default();
         for position in 0..=options.middlewares.len() {
             if let Some(refusal) = self.check_client(options, position, &request, &client) {
@@ -174,13 +174,11 @@ impl Handler {
 
         let sticky_cookies =
             if options.is_sticky { sticky::instances(&route.app, request.headers()) } else { Vec::new() };
-        let visit = Visit { connection, client: &client, sticky_cookies, public_address };
+        let visit = Visit { connection, client: &client, target, sticky_cookies, public_address };
         let response = match self.send(route, Unsent::New(request), &visit, &mut recording.instance).await {
             Ok(response) => response,
             // Boxed, since few requests get here.
-            Err(unsent) => {
-                Box::pin(self.wait_and_send(route.clone(), unsent, target.as_ref(), &visit, recording)).await
-            }
+            Err(unsent) => Box::pin(self.wait_and_send(route.clone(), unsent, &visit, recording)).await,
         };
 
         let mut response = cors.add_to(response);
@@ -194,12 +192,8 @@ impl Handler {
 
     /// The current route of a request that has passed the rules of `former`. None if it belongs to another app or has
     /// other rules, such as a login that the request hasn't passed.
-    pub(super) fn find_successor(
-        &self,
-        former: &Route,
-        target: &Target,
-        visit: &Visit<'_>,
-    ) -> Option<Arc<Route>> {
+    pub(super) fn find_successor(&self, former: &Route, visit: &Visit<'_>) -> Option<Arc<Route>> {
+        let target = &visit.target;
         let mut request = target.to_request();
         let matched = self.find_route(&request, visit.connection, visit.client, target.app_port).ok()?;
         let is_routed_by_path = matched.is_some() && target.app_port.is_none();
@@ -214,7 +208,7 @@ impl Handler {
                 _ => return None,
             },
         };
-        if !Arc::ptr_eq(&route.outage, &former.outage) || route.options != former.options {
+        if !Arc::ptr_eq(&route.app_outages, &former.app_outages) || route.options != former.options {
             return None;
         }
 

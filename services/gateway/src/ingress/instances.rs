@@ -9,7 +9,7 @@ use model::networks::clients::StandIn;
 
 use super::load::UpstreamLoad;
 use super::outcomes::InstanceFailures;
-use super::waiting::PortProbe;
+use super::waiting::{AppOutages, PortProbe};
 use crate::proxy::Origin;
 
 /// Maximum number of instances that a request is tried on.
@@ -18,6 +18,8 @@ const MAX_ATTEMPTS: usize = 3;
 /// An address of a task that gets requests.
 #[derive(Debug)]
 pub(super) struct Instance {
+    pub(super) task: TaskKey,
+    pub(super) outages: Arc<AppOutages>,
     pub(super) address: SocketAddr,
     /// Value of the sticky-session cookie for this instance.
     pub(super) cookie: String,
@@ -29,11 +31,13 @@ pub(super) struct Instance {
 }
 
 impl Instance {
-    pub(super) fn new(task: &TaskKey, address: SocketAddr) -> Instance {
+    pub(super) fn new(task: &TaskKey, address: SocketAddr, outages: Arc<AppOutages>) -> Instance {
         let id = format!("{} {} {address}", task.0.as_str(), task.1.as_str());
         let hash = ring::digest::digest(&ring::digest::SHA256, id.as_bytes());
         let cookie = hex::encode(&hash.as_ref()[..8]);
         Instance {
+            task: task.clone(),
+            outages,
             address,
             cookie,
             load: Arc::default(),
@@ -80,26 +84,39 @@ impl Instances {
         self.at(address).map(|instance| instance.cookie.as_str())
     }
 
-    /// Picks the instances for a request, in the order in which to try them: the one in a sticky cookie, then
-    /// by fewest open requests, and those with a recent connection failure last.
+    /// Picks the instances for a TCP connection, which can't wait for a successor.
     pub(super) fn choose<'c>(&self, cookies: impl Iterator<Item = &'c str>) -> Vec<&Arc<Instance>> {
-        let mut chosen = Vec::with_capacity(MAX_ATTEMPTS.min(self.all.len()));
-        for cookie in cookies {
-            chosen.extend(
-                self.all.iter().find(|instance| instance.cookie == cookie && !instance.load.has_failed()),
-            );
-            if !chosen.is_empty() {
-                break;
-            }
-        }
+        self.choose_among(cookies, |_| true)
+    }
+
+    /// Picks the instances for a request.
+    pub(super) fn choose_open<'c>(&self, cookies: impl Iterator<Item = &'c str>) -> Vec<&Arc<Instance>> {
+        self.choose_among(cookies, |instance| !instance.load.is_closed())
+    }
+
+    /// The usable instances in the order in which to try them: the one in a sticky cookie, then by fewest open requests, and
+    /// those with a recent connection failure last.
+    fn choose_among<'c>(
+        &self,
+        mut cookies: impl Iterator<Item = &'c str>,
+        is_usable: impl Fn(&Instance) -> bool,
+    ) -> Vec<&Arc<Instance>> {
+        let count = MAX_ATTEMPTS.min(self.all.len());
+        let mut chosen = Vec::with_capacity(count);
+        chosen.extend(cookies.find_map(|cookie| {
+            let instance = self.all.iter().find(|instance| instance.cookie == cookie)?;
+            (is_usable(instance) && !instance.load.has_failed()).then_some(instance)
+        }));
+
         // Each request starts its search at another instance, so those with equal load take turns.
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed) % self.all.len().max(1);
+        let turn = if count > 1 { self.turn.fetch_add(1, Ordering::Relaxed) % self.all.len() } else { 0 };
         let (head, tail) = self.all.split_at(turn);
-        while chosen.len() < MAX_ATTEMPTS.min(self.all.len()) {
-            let is_new = |instance: &&Arc<Instance>| !chosen.iter().any(|other| Arc::ptr_eq(other, instance));
-            let candidates = tail.iter().chain(head).filter(is_new);
+        while chosen.len() < count {
+            let is_new = |instance: &Arc<Instance>| !chosen.iter().any(|other| Arc::ptr_eq(other, instance));
+            let candidates = tail.iter().chain(head).filter(|other| is_usable(other) && is_new(other));
             let best = candidates.min_by_key(|other| (other.load.has_failed(), other.load.open_requests()));
-            chosen.extend(best);
+            let Some(best) = best else { break };
+            chosen.push(best);
         }
         chosen
     }
@@ -114,7 +131,7 @@ mod tests {
     fn instances(count: u16) -> Instances {
         let instance = |number: u16| {
             let task = ("F".into(), number.to_string().as_str().into());
-            Arc::new(Instance::new(&task, ([10, 0, 0, 1], number).into()))
+            Arc::new(Instance::new(&task, ([10, 0, 0, 1], number).into(), Arc::default()))
         };
         Instances::new((1..=count).map(instance).collect())
     }

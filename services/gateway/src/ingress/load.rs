@@ -1,8 +1,8 @@
 //! Load of an upstream: its open requests, and whether connections to it fail.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// For this many seconds after a failed connection, an instance gets requests only if all others have failed
 /// too.
@@ -25,6 +25,10 @@ fn is_recent(time: &AtomicU64) -> bool {
 #[derive(Debug, Default)]
 pub(crate) struct UpstreamLoad {
     open: AtomicUsize,
+    /// Those of the open requests that may never finish.
+    endless: AtomicUsize,
+    /// Until when it takes no new requests; 0 if it was never closed.
+    closed_until: AtomicU64,
     /// Time of the last failed connection; 0 if none has failed.
     failed_at: AtomicU64,
     /// Time of the last probe, and of the last one without an answer of the host.
@@ -34,11 +38,26 @@ pub(crate) struct UpstreamLoad {
 
 /// Counts a request as open until it is dropped.
 #[derive(Debug)]
-pub(crate) struct OpenRequest(Arc<UpstreamLoad>);
+pub(crate) struct OpenRequest {
+    load: Arc<UpstreamLoad>,
+    is_endless: AtomicBool,
+}
+
+impl OpenRequest {
+    /// Keeps a drain from waiting for it, as for a WebSocket.
+    pub(crate) fn set_endless(&self) {
+        if !self.is_endless.swap(true, Ordering::Relaxed) {
+            self.load.endless.fetch_add(1, Ordering::SeqCst);
+        }
+    }
+}
 
 impl Drop for OpenRequest {
     fn drop(&mut self) {
-        self.0.open.fetch_sub(1, Ordering::Relaxed);
+        if *self.is_endless.get_mut() {
+            self.load.endless.fetch_sub(1, Ordering::SeqCst);
+        }
+        self.load.open.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
@@ -46,8 +65,24 @@ impl UpstreamLoad {
     /// Counts a request as open. Keep the guard until the response, stream or upgraded connection is
     /// finished.
     pub(crate) fn begin(self: &Arc<Self>) -> OpenRequest {
-        self.open.fetch_add(1, Ordering::Relaxed);
-        OpenRequest(self.clone())
+        self.open.fetch_add(1, Ordering::SeqCst);
+        OpenRequest { load: self.clone(), is_endless: AtomicBool::default() }
+    }
+
+    /// Refuses new requests for some time.
+    pub(crate) fn close_for(&self, time: Duration) {
+        self.closed_until.store(seconds() + time.as_secs() + 1, Ordering::SeqCst);
+    }
+
+    /// A request that checks this after its [`Self::begin`] is either refused, or seen by [`Self::is_busy`].
+    pub(crate) fn is_closed(&self) -> bool {
+        let until = self.closed_until.load(Ordering::SeqCst);
+        until != 0 && seconds() < until
+    }
+
+    /// Whether it has open requests that will finish.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.open.load(Ordering::SeqCst) > self.endless.load(Ordering::SeqCst)
     }
 
     /// Records that a connection could not be opened.

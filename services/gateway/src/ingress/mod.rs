@@ -31,6 +31,7 @@ pub(crate) mod outcomes;
 mod problems;
 #[cfg(test)]
 mod protocol_tests;
+mod request_drains;
 mod route_check;
 mod routes;
 mod servers;
@@ -72,6 +73,7 @@ use default_route::DefaultRouter;
 use handler::{Counters, Handler};
 use middlewares::Middlewares;
 use outcomes::{AccessLog, Monitor, Outcomes};
+use request_drains::RequestDrains;
 use routes::{RouteHold, RoutingTable, TableBuilder, Wanted};
 use servers::{Generation, Servers};
 use stopped::StoppedHosts;
@@ -139,6 +141,8 @@ pub(crate) struct Ingress {
     pub(crate) listeners: Listeners,
     pub(crate) metrics: IngressMetrics,
     pub(crate) route_checker: RouteChecker,
+    /// None if requests can't wait.
+    pub(crate) request_drains: Option<RequestDrains>,
     pub(crate) stopped_hosts: StoppedHosts,
     pub(crate) default_router: Arc<DefaultRouter>,
     /// For the operators' port; none without HTTPS.
@@ -279,12 +283,14 @@ impl Ingress {
             servers.spawn(shared.clone().serve(Arc::new(listener), tls, None, stopped.clone()));
         }
 
+        let request_drains = (!settings.wait.is_zero()).then(|| RequestDrains(routes.clone()));
         let metrics = IngressMetrics { routes, counters, outcomes, access_log };
         Ok(Ingress {
             addresses,
             listeners,
             metrics,
             route_checker,
+            request_drains,
             stopped_hosts,
             default_router,
             console_certificates,

@@ -196,7 +196,8 @@ async fn pass_on(mut client: TcpStream, peer: SocketAddr, proxy_protocol: ProxyP
 /// see the gateway's.
 pub(super) async fn relay(mut client: TcpStream, route: &Route, public_address: Option<IpAddr>) {
     for instance in route.instances.choose(std::iter::empty()) {
-        let _open = instance.load.begin();
+        let open = instance.load.begin();
+        open.set_endless();
         let origin = public_address.map(|address| instance.origin(address, StandIn::CONNECTIONS));
         match connect(origin, instance.address).await {
             Ok(mut app) => {

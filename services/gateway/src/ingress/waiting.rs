@@ -2,16 +2,18 @@
 //!
 //! Requests wait only during the first part of their app's outage, so a broken app delays its clients once. With 20
 //! seconds, an app that crashes at 12:00:00 keeps a request of 12:00:15 waiting for up to 5 seconds. From 12:00:20 its
-//! requests fail at once, until it has answered one, or has run for a while without a request that failed to reach it.
+//! requests fail at once, until it has answered one, or has run for a while without a request that failed to reach it. Each
+//! port of an app has its own outage, so a working one doesn't renew the wait for a dead one.
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use locking::lock;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::sleep;
 
+use super::labels::PortChoice;
 use crate::proxy::{ReverseProxy, Upstream};
 
 /// Maximum waiting requests of an app, and of a gateway.
@@ -26,13 +28,65 @@ const QUIET_RECOVERY: Duration = Duration::from_secs(20);
 /// Pause between two attempts to connect to an instance.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Whether an app can be reached, and the places for its waiting requests.
+/// The outages of an app's ports, and the places for its waiting requests.
 #[derive(Debug)]
+pub(super) struct AppOutages {
+    ports: Mutex<Vec<(PortChoice, Arc<Outage>)>>,
+    /// When the last drain of an instance ended, or will end at the latest. No outage counts before that.
+    drained_at: Mutex<Option<Instant>>,
+    places: Semaphore,
+}
+
+impl Default for AppOutages {
+    fn default() -> AppOutages {
+        AppOutages {
+            ports: Mutex::default(),
+            drained_at: Mutex::default(),
+            places: Semaphore::new(MAX_PER_APP),
+        }
+    }
+}
+
+impl AppOutages {
+    pub(super) fn of_port(&self, port: &PortChoice) -> Arc<Outage> {
+        let mut ports = lock(&self.ports);
+        if let Some((_, outage)) = ports.iter().find(|(known, _)| known == port) {
+            return outage.clone();
+        }
+
+        let outage = Arc::<Outage>::default();
+        ports.push((port.clone(), outage.clone()));
+        outage
+    }
+
+    /// Takes the number of the app's instances in a new routing table, and forgets the ports without a route.
+    pub(super) fn observe_instances(&self, count: usize, now: Instant) {
+        let mut ports = lock(&self.ports);
+        ports.retain(|(_, outage)| Arc::strong_count(outage) > 1);
+        ports.iter().for_each(|(_, outage)| outage.observe_instances(count, now));
+    }
+
+    /// Records that its user has started the app after a stop.
+    pub(super) fn end(&self) {
+        lock(&self.ports).iter().for_each(|(_, outage)| outage.end());
+    }
+
+    pub(super) fn set_drained_at(&self, time: Instant) {
+        *lock(&self.drained_at) = Some(time);
+    }
+
+    /// From when an outage that `began` counts.
+    pub(super) fn counted_from(&self, began: Instant) -> Instant {
+        lock(&self.drained_at).map_or(began, |drained_at| drained_at.max(began))
+    }
+}
+
+/// Whether a port of an app can be reached.
+#[derive(Debug, Default)]
 pub(super) struct Outage {
     start: Mutex<Option<Start>>,
     /// Whether there is a `start`. It spares the responses of a working app the lock.
     has_begun: AtomicBool,
-    places: Semaphore,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -44,19 +98,8 @@ struct Start {
     quiet_since: Option<Instant>,
 }
 
-impl Default for Outage {
-    fn default() -> Outage {
-        Outage {
-            start: Mutex::default(),
-            has_begun: AtomicBool::default(),
-            places: Semaphore::new(MAX_PER_APP),
-        }
-    }
-}
-
 impl Outage {
-    /// Takes the number of the app's instances in a new routing table.
-    pub(super) fn observe_instances(&self, count: usize, now: Instant) {
+    fn observe_instances(&self, count: usize, now: Instant) {
         let mut start = lock(&self.start);
         if count == 0 {
             start.take_if(|start| start.quiet_since.is_some_and(|since| now >= since + QUIET_RECOVERY));
@@ -81,7 +124,7 @@ impl Outage {
         time
     }
 
-    /// Records a response of the app, or that its user has started it after a stop.
+    /// Records a response from the port.
     pub(super) fn end(&self) {
         if self.has_begun.load(Ordering::Relaxed) {
             let mut start = lock(&self.start);
@@ -112,17 +155,13 @@ impl WaitingRoom {
         WaitingRoom { wait, places: Semaphore::new(MAX_REQUESTS), uploads: Semaphore::new(MAX_UPLOADS) }
     }
 
-    pub(super) fn is_open(&self) -> bool {
-        !self.wait.is_zero()
-    }
-
     /// How much longer requests may wait in an outage; none once that time is over.
     pub(super) fn patience(&self, began: Instant, now: Instant) -> Option<Duration> {
         self.wait.checked_sub(now.saturating_duration_since(began)).filter(|rest| !rest.is_zero())
     }
 
     /// Takes a place for a request, unless a limit is reached.
-    pub(super) fn enter<'a>(&'a self, app: &'a Outage, body_length: Option<u64>) -> Option<Place<'a>> {
+    pub(super) fn enter<'a>(&'a self, app: &'a AppOutages, body_length: Option<u64>) -> Option<Place<'a>> {
         let is_upload = body_length.is_none_or(|length| length > SMALL_BODY);
         Some(Place {
             _upload: if is_upload { Some(self.uploads.try_acquire().ok()?) } else { None },
@@ -217,7 +256,7 @@ mod tests {
     #[test]
     fn places_are_limited_by_app_by_gateway_and_for_uploads() {
         let room = WaitingRoom::new(Duration::from_secs(20));
-        let apps: [Outage; 5] = Default::default();
+        let apps: [AppOutages; 5] = Default::default();
         let fill = |app, length| Vec::from_iter(std::iter::from_fn(|| room.enter(app, length)));
 
         let uploads = fill(&apps[0], None);

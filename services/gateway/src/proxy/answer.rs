@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use http::Response;
+use http::header::CONTENT_TYPE;
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
@@ -49,6 +50,23 @@ impl Received {
 impl Answer {
     pub(super) fn into_response(self) -> Response<Body> {
         self.response.map(Received::into_body)
+    }
+
+    /// Keeps a drain from waiting for a WebSocket or an event stream.
+    pub(super) fn mark_if_endless(&self) {
+        let kind = self.response.headers().get(CONTENT_TYPE);
+        let is_event_stream = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"text/event-stream"));
+        if !is_event_stream && !super::upgrade::is_accepted(&self.response) {
+            return;
+        }
+
+        let open = match self.response.body() {
+            Received::Http1 { open, .. } => open.as_ref(),
+            Received::Http2(body) => body.open_request(),
+        };
+        if let Some(open) = open {
+            open.set_endless();
+        }
     }
 
     /// Whether this is a short error that came before the end of the request, such as 413 for a large body. With HTTP/2

@@ -16,7 +16,7 @@ use super::http2::{Http2Pool, Lease};
 use super::pool::Shard;
 use super::private::PrivatePool;
 use super::retry::{Attempts, Decision, Outcome, Situation, decide};
-use super::{ReverseProxy, Upstream, lost_host};
+use super::{ReverseProxy, Standing, Upstream};
 
 /// What all attempts of a request have in common.
 #[derive(Clone, Copy, Default)]
@@ -24,6 +24,8 @@ pub(super) struct Delivery<'a> {
     pub is_http2: bool,
     pub repeatable: Option<&'a Repeatable>,
     pub private: Option<&'a PrivatePool>,
+    /// What has become of the upstream server with an index.
+    pub standing: Option<&'a (dyn Fn(usize) -> Standing + Sync)>,
 }
 
 /// An upstream server has not answered.
@@ -32,8 +34,8 @@ pub(super) struct Failure {
     outcome: Outcome,
     /// The request, if it may be sent again.
     pub request: Option<Box<Request<OutgoingBody>>>,
-    /// Whether the last server was unreachable, and no earlier attempt can have been processed.
-    pub is_unsent: bool,
+    /// Whether any attempt may have been processed.
+    pub may_be_processed: bool,
 }
 
 /// The head of a request that may be retried. Only idempotent requests without a body qualify, because the server
@@ -75,8 +77,13 @@ impl Link {
 }
 
 impl Failure {
+    /// Whether the last server can't be reached.
+    pub(super) fn is_server_gone(&self) -> bool {
+        matches!(self.outcome, Outcome::Unreachable | Outcome::HostLost)
+    }
+
     fn new(error: SendError, upstream: &Upstream, was_reused: bool, progress: Option<&Progress>) -> Failure {
-        let failed = |error, outcome, request| Failure { error, outcome, request, is_unsent: false };
+        let failed = |error, outcome, request| Failure { error, outcome, request, may_be_processed: false };
         let blamed = |error| ProxyError::Upstream(upstream.address, error);
         if progress.is_some_and(|progress| progress.has_failed()) {
             return failed(ProxyError::BrokenRequest, Outcome::Final, None);
@@ -121,14 +128,17 @@ impl ReverseProxy {
         let mut may_be_processed = false;
         // Listed only after a failure, to save an allocation.
         let mut untried: Option<Vec<usize>> = None;
-        // Giving up on a lost host only helps if another server can take the request.
-        let watches_host = upstreams.len() > 1 && delivery.repeatable.is_some();
 
         loop {
             let upstream = &upstreams[index];
             let mut failure = {
                 let sending = pin!(self.attempt(upstream, request, delivery, attempts));
-                match self.unless_host_is_lost(sending, upstream, delivery, watches_host).await {
+                let has_other = untried.as_ref().map_or(upstreams.len() > 1, |others| !others.is_empty());
+                let standing = || {
+                    let known = delivery.standing.map_or(Standing::Needed, |standing| standing(index));
+                    if has_other { known.max(Standing::Replaceable) } else { known }
+                };
+                match self.unless_host_is_lost(sending, upstream, delivery, &standing).await {
                     Ok(response) => return Ok(Answer { response, upstream: index }),
                     Err(failure) => failure,
                 }
@@ -152,6 +162,7 @@ impl ReverseProxy {
                 && let Some(load) = &upstream.load
             {
                 load.connection_failed();
+                self.pool.close_idle_to(upstream.address);
             }
 
             let spare = || delivery.repeatable.map(Repeatable::request);
@@ -159,8 +170,7 @@ impl ReverseProxy {
             match decision {
                 Decision::Stop => return Err(failure),
                 Decision::Exhausted => {
-                    let is_unsent = failure.outcome == Outcome::Unreachable && !may_be_processed;
-                    return Err(Failure { request: Some(again), is_unsent, ..failure });
+                    return Err(Failure { request: Some(again), may_be_processed, ..failure });
                 }
                 Decision::SameServer { pause } if pause.is_zero() => {}
                 Decision::SameServer { pause } => Box::pin(sleep(pause)).await,
@@ -173,25 +183,22 @@ impl ReverseProxy {
         }
     }
 
-    /// Waits for a response. With `watches_host`, it gives up when the upstream's host is gone.
+    /// Waits for a response, or gives up on an upstream server whose host is gone.
     async fn unless_host_is_lost(
         &self,
         sending: impl Future<Output = Result<Response<Received>, Failure>>,
         upstream: &Upstream,
         delivery: Delivery<'_>,
-        watches_host: bool,
+        standing: &(dyn Fn() -> Standing + Sync),
     ) -> Result<Response<Received>, Failure> {
-        if !watches_host {
-            return sending.await;
-        }
         tokio::select! {
             biased;
             sent = sending => sent,
-            () = lost_host::detect(upstream, self.settings.connect_timeout) => {
+            () = self.watch_host(upstream, delivery.repeatable.is_some(), standing) => {
                 self.http2_pool(delivery).retire(upstream);
                 let error = UpstreamError::from(io::Error::from(ErrorKind::HostUnreachable));
                 let error = ProxyError::Upstream(upstream.address, error);
-                Err(Failure { error, outcome: Outcome::HostLost, request: None, is_unsent: false })
+                Err(Failure { error, outcome: Outcome::HostLost, request: None, may_be_processed: false })
             }
         }
     }
@@ -204,21 +211,23 @@ impl ReverseProxy {
         delivery: Delivery<'_>,
         attempts: Attempts,
     ) -> Result<Response<Received>, Failure> {
+        let unreachable = |error, request| Failure {
+            error: ProxyError::Upstream(upstream.address, error),
+            outcome: Outcome::Unreachable,
+            request: Some(request),
+            may_be_processed: false,
+        };
         let open = upstream.load.as_ref().map(|load| load.begin());
+        if upstream.load.as_ref().is_some_and(|load| load.is_closed()) {
+            return Err(unreachable(io::Error::other("it is about to stop").into(), request));
+        }
+
         let link = match self.take_idle(upstream, delivery, attempts.is_empty()) {
             Some(connection) => Link::Http1 { connection, was_reused: true },
             // Boxed: otherwise the future of each request would have room for a TLS handshake, and be copied with it.
             None => match Box::pin(self.obtain_link(upstream, delivery, attempts)).await {
                 Ok(link) => link,
-                Err(error) => {
-                    let error = ProxyError::Upstream(upstream.address, error);
-                    return Err(Failure {
-                        error,
-                        outcome: Outcome::Unreachable,
-                        request: Some(request),
-                        is_unsent: false,
-                    });
-                }
+                Err(error) => return Err(unreachable(error, request)),
             },
         };
 

@@ -28,8 +28,8 @@ pub(super) type Progress = Arc<BodyState>;
 
 #[derive(Debug, Default)]
 pub(super) struct BodyState {
-    /// Whether a part was sent since the last check.
-    has_advanced: AtomicBool,
+    /// When a part was last sent.
+    advanced_at: Mutex<Option<Instant>>,
     is_held: AtomicBool,
     waits_for_client: AtomicBool,
     has_failed: AtomicBool,
@@ -67,7 +67,7 @@ impl BodyState {
     }
 }
 
-/// Ready when the timer has expired and the body has made no progress since it was set. Otherwise it restarts.
+/// Ready when the timer has expired, and the body has made no progress for `limit` either.
 pub(super) fn poll_timeout(
     mut timer: Pin<&mut Sleep>,
     cx: &mut Context<'_>,
@@ -75,10 +75,9 @@ pub(super) fn poll_timeout(
     progress: Option<&Progress>,
 ) -> Poll<()> {
     while timer.as_mut().poll(cx).is_ready() {
-        if !progress.is_some_and(|progress| progress.has_advanced.swap(false, Ordering::Relaxed)) {
-            return Poll::Ready(());
-        }
-        timer.as_mut().reset(Instant::now() + limit);
+        let advanced_at = progress.and_then(|progress| lock(&progress.advanced_at).take());
+        let Some(advanced_at) = advanced_at else { return Poll::Ready(()) };
+        timer.as_mut().reset(advanced_at + limit);
     }
     Poll::Pending
 }
@@ -193,7 +192,7 @@ impl Body for OutgoingBody {
             progress.waits_for_client.store(frame.is_pending(), Ordering::Relaxed);
             match &frame {
                 Poll::Ready(Some(Err(_))) => progress.set_failed(),
-                Poll::Ready(_) => progress.has_advanced.store(true, Ordering::Relaxed),
+                Poll::Ready(_) => *lock(&progress.advanced_at) = Some(Instant::now()),
                 Poll::Pending => {}
             }
         }

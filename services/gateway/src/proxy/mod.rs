@@ -47,6 +47,7 @@ use upgrade::Upgrade;
 pub(crate) use client::{ClientInfo, TrustedProxies};
 pub(crate) use error::{FailureCause, FailureKind};
 pub(crate) use failover::Failover;
+pub(crate) use lost_host::Standing;
 pub(crate) use origin::{Origin, connect_from};
 pub(crate) use pool::Statistics;
 pub(crate) use routing::labels::{MAX_RESPONSE_TIMEOUT, UpstreamOptions};
@@ -68,7 +69,7 @@ pub(crate) struct Upstream {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UsedUpstream(pub usize);
 
-/// A request that has reached no upstream server. Its body is unread.
+/// A request that has reached no upstream server, or may be repeated since its server is gone. Its body is unread.
 pub(crate) enum Unsent {
     New(Box<Request<RequestBody>>),
     /// No connection could be opened. It may only go to upstream servers with the same options.
@@ -87,6 +88,8 @@ struct Prepared {
     is_http2: bool,
     private: Option<Arc<PrivatePool>>,
     failover: Option<Failover>,
+    /// Whether a server that is gone may have processed it. It may be what ends them, so it is handed back only once.
+    may_be_processed: bool,
 }
 
 impl Unsent {
@@ -180,15 +183,19 @@ impl ReverseProxy {
         connection: &ConnectionHandle,
         client: &ClientInfo,
     ) -> Response<Body> {
-        let sent = self.try_forward(Unsent::New(request), upstreams, connection, client).await;
+        let sent = self
+            .try_forward(Unsent::New(request), upstreams, &|_| Standing::Needed, connection, client)
+            .await;
         sent.unwrap_or_else(|unsent| self.give_up(unsent))
     }
 
-    /// Like [`Self::forward`], but hands the request back if it has reached no upstream server.
+    /// Like [`Self::forward`], but hands the request back if it is [`Unsent`]. `standing` tells what has become of the
+    /// upstream server with an index.
     pub async fn try_forward(
         &self,
         unsent: Unsent,
         upstreams: &[Upstream],
+        standing: &(dyn Fn(usize) -> Standing + Sync),
         connection: &ConnectionHandle,
         client: &ClientInfo,
     ) -> Result<Response<Body>, Unsent> {
@@ -197,7 +204,7 @@ impl ReverseProxy {
             Unsent::New(request) => self.prepare(request, first, connection, client),
             Unsent::Returned(returned) => Ok(returned.prepared),
         };
-        let Prepared { request, upgrade, is_http2, private, failover } = match prepared {
+        let Prepared { request, upgrade, is_http2, private, failover, may_be_processed } = match prepared {
             Ok(prepared) => prepared,
             Err(error) => return Ok(self.fail(error)),
         };
@@ -206,11 +213,22 @@ impl ReverseProxy {
             Box::pin(self.send_to_leader(request, first.clone(), failover)).await
         } else {
             let repeatable = Repeatable::copy_if(&request, request.method().is_idempotent());
-            let delivery =
-                Delivery { is_http2, repeatable: repeatable.as_ref(), private: private.as_deref() };
+            let delivery = Delivery {
+                is_http2,
+                repeatable: repeatable.as_ref(),
+                private: private.as_deref(),
+                standing: Some(standing),
+            };
             match self.send_to_any(request, upstreams, delivery).await {
-                Err(Failure { error, request: Some(request), is_unsent: true, .. }) => {
-                    let prepared = Prepared { request, upgrade, is_http2, private, failover: None };
+                Err(failure)
+                    if failure.is_server_gone() && !(may_be_processed && failure.may_be_processed) =>
+                {
+                    let may_be_processed = may_be_processed || failure.may_be_processed;
+                    let Failure { error, request: Some(request), .. } = failure else {
+                        return Ok(self.fail(failure.error));
+                    };
+                    let prepared =
+                        Prepared { request, upgrade, is_http2, private, failover: None, may_be_processed };
                     return Err(Unsent::Returned(Box::new(Returned { prepared, error })));
                 }
                 sent => sent.map_err(|failure| failure.error),
@@ -222,6 +240,7 @@ impl ReverseProxy {
         };
 
         headers::prepare_response(&mut answer.response);
+        answer.mark_if_endless();
         if upstreams.len() > 1 {
             answer.response.extensions_mut().insert(UsedUpstream(answer.upstream));
         }
@@ -297,6 +316,7 @@ impl ReverseProxy {
             body::hold_until_continue(&mut request);
         }
 
-        Ok(Prepared { request, upgrade, is_http2, private, failover: head.extensions.remove() })
+        let failover = head.extensions.remove();
+        Ok(Prepared { request, upgrade, is_http2, private, failover, may_be_processed: false })
     }
 }

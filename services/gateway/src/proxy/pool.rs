@@ -103,6 +103,11 @@ impl Pool {
         })
     }
 
+    /// Closes the idle connections to a server that can't be reached, on which requests would hang.
+    pub(super) fn close_idle_to(&self, address: SocketAddr) {
+        self.shards.iter().for_each(|shard| drop(lock(&shard.idle).remove(&address)));
+    }
+
     /// Closes connections that are idle for long or that their servers have closed, until the pool is dropped.
     pub(super) async fn close_idle(pool: Weak<Pool>) {
         loop {

@@ -124,11 +124,8 @@ impl Gateway {
             let holds = hold_sources(&config);
             let started = Ingress::start(settings, apps, relay.clone(), directory.directory(), holds)?;
             follow_names(&config, &started, group, relay.as_ref(), &mut loops);
-            if let Some(ChallengeRelay { client, leader }) = relay.clone() {
-                loops.start(
-                    "ingress announcement",
-                    started.listeners.clone().announce(client, leader, grants.clone()),
-                );
+            if let Some(relay) = relay.clone() {
+                follow_leader(&started, advertised_address(&config, address), relay, &grants, &mut loops);
             }
             if let Some(certificates) = started.console_certificates.clone() {
                 tls = tls.map(|tls| tls.preferring(certificates));
@@ -243,6 +240,20 @@ fn report_traffic(
             traffic::report(gateway, outcomes, client, leader).await;
         }
     }
+}
+
+/// Starts the tasks that announce the ingress to the leading master, and carry out its drains.
+fn follow_leader(
+    ingress: &Ingress,
+    address: SocketAddr,
+    ChallengeRelay { client, leader }: ChallengeRelay,
+    grants: &GrantsCopy,
+    loops: &mut Loops,
+) {
+    if let Some(drains) = ingress.request_drains.clone() {
+        loops.start("request drains", drains.follow(address, client.clone(), leader.clone()));
+    }
+    loops.start("ingress announcement", ingress.listeners.clone().announce(client, leader, grants.clone()));
 }
 
 /// Starts the tasks that poll for host names without a route.

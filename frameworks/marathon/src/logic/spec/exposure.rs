@@ -45,6 +45,12 @@ impl Spec {
             || self.port_mappings().iter().any(|mapping| mapping.labels.contains_key(PUBLISH_LABEL))
     }
 
+    /// Whether any gateway proxies HTTP requests to the app.
+    pub(crate) fn has_http_route(&self) -> bool {
+        let is_routed = || !labels::read(&self.labels, "*").http.is_empty();
+        !self.is_pod() && (is_routed() || routing::default_route::is_requested(&self.labels))
+    }
+
     /// Whether a VIP or the gateway leads to a port of the app.
     pub(crate) fn is_exposed(&self) -> bool {
         let definitions = self.port_definitions.iter().flatten().map(|definition| &definition.labels);

@@ -25,7 +25,7 @@ use super::{RoutingTable, Workload};
 use crate::ingress::instances::Instance;
 use crate::ingress::labels::{self, EntryPoints, Exposure, Exposures, PortChoice, RouteOptions};
 use crate::ingress::outcomes::Outcomes;
-use crate::ingress::waiting::Outage;
+use crate::ingress::waiting::AppOutages;
 
 /// How long an app without tasks keeps its routes, which answer 503, in case it starts again.
 const ABSENCE: Duration = Duration::from_secs(600);
@@ -56,7 +56,7 @@ struct App {
     last_seen: Instant,
     /// The first build in which it had no tasks.
     absent_since: Option<Instant>,
-    outage: Arc<Outage>,
+    outages: Arc<AppOutages>,
     workload: Workload,
 }
 
@@ -168,7 +168,7 @@ impl TableBuilder {
                 let was_absent = app.absent_since.take().is_some();
                 // A service keeps its routes unless it is stopped. Time spent stopped is not an outage.
                 if was_absent && app.workload.stack.is_some() && app.holders.is_empty() {
-                    app.outage.end();
+                    app.outages.end();
                 }
             } else if app.absent_since.is_none() {
                 app.absent_since = Some(now);
@@ -281,7 +281,7 @@ impl TableBuilder {
             let app_claims = app.claims(tasks, directory, self, &mut instances, &mut problems);
             claims.add(&app.claimant(), &app.seniorities, app_claims);
             let app_instances = std::mem::take(&mut instances.present);
-            app.outage.observe_instances(app_instances.len(), now);
+            app.outages.observe_instances(app_instances.len(), now);
             upstreams.push((app.workload.clone(), app_instances.values().cloned().collect()));
             self.instances.extend(app_instances);
         }
@@ -299,7 +299,11 @@ impl TableBuilder {
         self.problems = ProblemList::from_iter(problems).problems;
 
         self.outcomes.remove_expired();
-        RoutingTable { upstreams, ..claims.into_table(&self.outcomes) }
+        let all_tasks = tasks.values().flatten();
+        let present =
+            all_tasks.filter(|(_, task)| directory.endpoint(task).status != EndpointStatus::Unreachable);
+        let present_tasks = present.map(|(key, _)| (*key).clone()).collect();
+        RoutingTable { upstreams, present_tasks, ..claims.into_table(&self.outcomes) }
     }
 
     /// Records the labels of an app's tasks, and reads new ones. Returns the host names that it has gained.
@@ -407,10 +411,10 @@ struct InstanceTable {
 
 impl InstanceTable {
     /// Gets or creates an instance. An existing one keeps its load counters.
-    fn get(&mut self, task: &TaskKey, address: SocketAddr) -> Arc<Instance> {
+    fn get(&mut self, task: &TaskKey, address: SocketAddr, outages: &Arc<AppOutages>) -> Arc<Instance> {
         let key = (task.clone(), address);
         let existing = self.former.remove(&key);
-        let make = || existing.unwrap_or_else(|| Arc::new(Instance::new(task, address)));
+        let make = || existing.unwrap_or_else(|| Arc::new(Instance::new(task, address, outages.clone())));
         self.present.entry(key).or_insert_with(make).clone()
     }
 }
@@ -431,7 +435,7 @@ impl App {
             versions: Vec::new(),
             last_seen: now,
             absent_since: None,
-            outage: Arc::default(),
+            outages: Arc::default(),
             workload: Workload { name: name.to_owned(), path, stack },
         }
     }
@@ -460,7 +464,7 @@ impl App {
             app: self.workload.clone(),
             number: self.number,
             stop_command: self.workload.stack.as_ref().and_then(|stack| stop_command(stack, &self.holders)),
-            outage: self.outage.clone(),
+            outages: self.outages.clone(),
         }
     }
 
@@ -494,7 +498,7 @@ impl App {
                         .filter(|address| !own_listeners.contains(address));
                     if let Some(address) = fixed.or_else(|| directory.address(task, port_index(task, port)?))
                     {
-                        found.push(instances.get(key, address));
+                        found.push(instances.get(key, address, &self.outages));
                     } else {
                         let cause = "a route leads to a port that its instances don't have";
                         let remedy = "add the port, or correct the label";
@@ -505,7 +509,7 @@ impl App {
             };
 
             let has_tasks = version_tasks.iter().any(|(_, task)| !is_leaving(task, directory, wanted));
-            let claim = |options: &RouteOptions, weight, instances| Claim {
+            let claim = |options: &RouteOptions, weight, port: &PortChoice, instances| Claim {
                 options: Arc::new(options.clone()),
                 weight,
                 is_fallback: false,
@@ -513,6 +517,7 @@ impl App {
                 is_held: !self.holders.is_empty(),
                 absent_since: self.absent_since,
                 instances,
+                outage: self.outages.of_port(port),
             };
 
             for exposure in &version.exposures.http {
@@ -524,19 +529,21 @@ impl App {
                 } else {
                     instances_of(&exposure.port)
                 };
-                let claim = claim(&exposure.options, exposure.weight, instances);
+                let claim = claim(&exposure.options, exposure.weight, &exposure.port, instances);
                 add_paths(&mut claims, version_index, exposure, &version.owned, claim);
             }
 
             for exposure in &version.exposures.tcp {
-                let claim = claim(&exposure.options, exposure.is_named.into(), instances_of(&exposure.port));
+                let instances = instances_of(&exposure.port);
+                let claim = claim(&exposure.options, exposure.is_named.into(), &exposure.port, instances);
                 claims.add(Place::Port(exposure.listen), version_index, &claim);
             }
 
             for (port, index) in &version.defaults {
-                let mut instances = instances_of(&PortChoice::Index(*index));
+                let task_port = PortChoice::Index(*index);
+                let mut instances = instances_of(&task_port);
                 instances.retain(|instance| !own_listeners.contains(&instance.address));
-                let claim = claim(&RouteOptions::default(), 0, instances);
+                let claim = claim(&RouteOptions::default(), 0, &task_port, instances);
                 claims.add(Place::DefaultRoute(*port), version_index, &claim);
             }
         }

@@ -15,7 +15,7 @@ use super::{Route, RoutingTable, Workload};
 use crate::ingress::instances::{Instance, Instances};
 use crate::ingress::labels::{HostPattern, PathPattern, RouteOptions};
 use crate::ingress::outcomes::Outcomes;
-use crate::ingress::waiting::Outage;
+use crate::ingress::waiting::{AppOutages, Outage};
 
 /// The target of a claim.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,6 +61,7 @@ pub(super) struct Claim {
     /// Since when the app has had no task at all.
     pub(super) absent_since: Option<Instant>,
     pub(super) instances: Vec<Arc<Instance>>,
+    pub(super) outage: Arc<Outage>,
 }
 
 /// The claims of one app.
@@ -100,7 +101,7 @@ pub(super) struct Claimant {
     pub(super) number: u64,
     /// The command that makes it give up the routes that it holds.
     pub(super) stop_command: Option<String>,
-    pub(super) outage: Arc<Outage>,
+    pub(super) outages: Arc<AppOutages>,
 }
 
 /// The current winner of a place.
@@ -170,7 +171,7 @@ impl Claims {
     /// Makes the table of all apps that got what they claimed.
     pub(super) fn into_table(self, outcomes: &Outcomes) -> RoutingTable {
         let mut table = RoutingTable { is_known: true, ..RoutingTable::default() };
-        for (place, Owner { claimant: Claimant { app, outage, .. }, claim, .. }) in self.owners {
+        for (place, Owner { claimant: Claimant { app, outages, .. }, claim, .. }) in self.owners {
             let instances = Instances::new(claim.instances);
             let counters = if claim.options.is_tcp { Arc::default() } else { outcomes.counters(&app) };
             let route = Arc::new(Route {
@@ -181,7 +182,8 @@ impl Claims {
                 options: claim.options,
                 instances,
                 counters,
-                outage,
+                app_outages: outages,
+                outage: claim.outage,
             });
             match place {
                 Place::Path(false, host, path) => table.http.add(host, path, route),

@@ -13,13 +13,14 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Instant;
 
+use discovery::TaskKey;
 use plain_text::without_port;
 use serving::problems::{Problem, ProblemKind, Subject};
 
 use super::instances::{Instance, Instances};
 use super::labels::{HostPattern, PathPattern, RouteAddress, RouteOptions};
 use super::outcomes::{AppCounters, Cause};
-use super::waiting::Outage;
+use super::waiting::{AppOutages, Outage};
 
 pub(super) use builder::TableBuilder;
 pub(super) use holds::{RouteHold, Wanted};
@@ -36,6 +37,8 @@ pub(super) struct RoutingTable {
     pub(super) defaults: BTreeMap<u16, Arc<Route>>,
     /// The instances of each app that are in rotation.
     pub(super) upstreams: Vec<(Workload, Vec<Arc<Instance>>)>,
+    /// The tasks with routes whose agents the master hasn't declared lost.
+    pub(super) present_tasks: BTreeSet<TaskKey>,
 }
 
 /// An app as the subject of problems.
@@ -69,6 +72,8 @@ pub(super) struct Route {
     pub(super) instances: Instances,
     pub(super) counters: Arc<AppCounters>,
     /// Shared by all routes of the app, in all tables.
+    pub(super) app_outages: Arc<AppOutages>,
+    /// That of its port.
     pub(super) outage: Arc<Outage>,
 }
 

@@ -31,7 +31,7 @@ pub(super) use pool::{Http2Pool, Lease};
 /// Counts a stream until both its request and its response have ended.
 struct OpenStream {
     _slot: Slot,
-    _request: Option<OpenRequest>,
+    request: Option<OpenRequest>,
 }
 
 /// Moves the host of a request that is prepared for HTTP/1.1 into the URI, and removes the framing.
@@ -91,7 +91,7 @@ impl Lease {
 
         match answered {
             Some(Ok(response)) => {
-                let open_stream = Arc::new(OpenStream { _slot: slot, _request: open });
+                let open_stream = Arc::new(OpenStream { _slot: slot, request: open });
                 Ok(receive(response, upload, limit, open_stream))
             }
             Some(Err(error)) if is_unprocessed(&error) => Err(refused(upload.rewind(), error)),
@@ -150,7 +150,13 @@ pub(super) struct StreamBody {
     open_stream: Arc<OpenStream>,
 }
 
-/// hyper passes a reset's reason on to the client, who must not take a truncated response for complete or unprocessed.
+impl StreamBody {
+    pub(super) fn open_request(&self) -> Option<&OpenRequest> {
+        self.open_stream.request.as_ref()
+    }
+}
+
+/// The server passes a reset's reason on to the client, who must not take a truncated response for complete or unprocessed.
 fn error_for_client(error: h2::Error) -> h2::Error {
     let is_misleading = error.reason() == Some(Reason::NO_ERROR) || is_unprocessed(&error);
     if is_misleading { Reason::INTERNAL_ERROR.into() } else { error }
