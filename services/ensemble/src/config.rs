@@ -176,7 +176,7 @@ fn listen_addresses(
 fn settings(flags: &Flags, listens_everywhere: bool) -> Result<Settings, BadFlag> {
     let others = flags.zookeeper_settings.text().unwrap_or_default();
     let tick = flags.tick_time.get()?;
-    if !(Duration::from_millis(100)..=Duration::from_secs(60)).contains(&tick) {
+    if tick.is_some_and(|tick| !(Duration::from_millis(100)..=Duration::from_secs(60)).contains(&tick)) {
         return Err(flags.tick_time.invalid("expected a time between 100ms and 1mins"));
     }
     let snapshots: u32 = flags.snapshots.get()?;

@@ -63,7 +63,7 @@ impl DataCopy {
         let tls = EnsembleTls::issue(&scratch.join("tls"), ca_key, client.ip())?;
 
         let settings = Settings {
-            tick: Duration::from_secs(2),
+            tick: None,
             snapshots: 3,
             listens_everywhere: false,
             is_secure: true,

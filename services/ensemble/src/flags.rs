@@ -34,8 +34,9 @@ model::flags! {
         quorum_listen_on_all_ips: bool,
         /// JVM heap size. ZooKeeper keeps all of its data in memory.
         heap_size: String = "512MB",
-        /// ZooKeeper's tickTime. Session timeouts are 2 to 20 times as long.
-        tick_time: Duration = "2secs",
+        /// ZooKeeper's tickTime. Session timeouts are then 2 to 20 times as long, and a silent leader is given up after 5
+        /// ticks. [default: 500ms, with sessions of up to 40secs, and 12 ticks]
+        tick_time: Option<Duration>,
         /// Number of snapshots to keep in --data_dir, at least 3.
         snapshots: u32 = "5",
         /// Additional zoo.cfg settings: name=value;name=value. For example 4lw.commands.whitelist=* or

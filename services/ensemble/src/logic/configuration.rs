@@ -9,6 +9,15 @@ use std::time::Duration;
 const COMMANDS: [&str; 4] = ["conf", "mntr", "ruok", "srvr"];
 const WHITELIST: &str = "4lw.commands.whitelist";
 
+/// The tick and the limits of ZooKeeper's sample configuration.
+const USUAL_TICK: Duration = Duration::from_secs(2);
+const USUAL_LIMITS: [(&str, &str); 2] = [("initLimit", "10"), ("syncLimit", "5")];
+/// The same times in shorter ticks, except that followers give up a dead leader after 6 s. With 3 s, a pause of 4 s cost the
+/// cluster its leader.
+const SHORT_TICK: Duration = Duration::from_millis(500);
+const SHORT_LIMITS: [(&str, &str); 3] =
+    [("initLimit", "40"), ("syncLimit", "12"), ("maxSessionTimeout", "40000")];
+
 /// Settings that can't be overridden, because they have their own flags or are needed for safety.
 const OWN: [&str; 13] = [
     "tickTime",
@@ -29,8 +38,8 @@ const OWN: [&str; 13] = [
 /// Settings of a server, the same at each start.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Settings {
-    /// ZooKeeper's unit of time. A session timeout is 2 to 20 ticks.
-    pub tick: Duration,
+    /// ZooKeeper's unit of time, if the operator has chosen it.
+    pub tick: Option<Duration>,
     /// Number of snapshots that are kept.
     pub snapshots: u32,
     /// Whether the ports for other servers are open on all addresses of this host.
@@ -84,15 +93,22 @@ impl Settings {
     /// Renders `zoo.cfg`.
     pub fn text(&self, member: MemberSettings<'_>) -> String {
         let mut entries: BTreeMap<&str, String> = BTreeMap::new();
-        entries.insert("initLimit", "10".to_owned());
-        entries.insert("syncLimit", "5".to_owned());
+        // Limits that the operator has counted in ticks keep the usual tick.
+        let counts_ticks = ["initLimit", "syncLimit"].iter().any(|name| self.others.contains_key(*name));
+        let tick = if self.tick.is_some() || counts_ticks {
+            entries.extend(USUAL_LIMITS.map(|(name, value)| (name, value.to_owned())));
+            self.tick.unwrap_or(USUAL_TICK)
+        } else {
+            entries.extend(SHORT_LIMITS.map(|(name, value)| (name, value.to_owned())));
+            SHORT_TICK
+        };
         // ZooKeeper's admin server would take port 8080.
         entries.insert("admin.enableServer", "false".to_owned());
         entries.insert("autopurge.purgeInterval", "1".to_owned());
 
         // The operator's settings override the defaults above, but not the entries below.
         entries.extend(self.others.iter().map(|(name, value)| (name.as_str(), value.clone())));
-        entries.insert("tickTime", self.tick.as_millis().to_string());
+        entries.insert("tickTime", tick.as_millis().to_string());
         entries.insert("autopurge.snapRetainCount", self.snapshots.to_string());
         entries.insert("dataDir", member.data_dir.to_owned());
         entries.insert(WHITELIST, self.commands());
@@ -158,13 +174,7 @@ mod tests {
 
     fn settings(others: &str) -> Settings {
         let others = parse_others(others).unwrap();
-        Settings {
-            tick: Duration::from_secs(2),
-            snapshots: 5,
-            listens_everywhere: false,
-            is_secure: false,
-            others,
-        }
+        Settings { tick: None, snapshots: 5, listens_everywhere: false, is_secure: false, others }
     }
 
     #[test]
@@ -192,6 +202,20 @@ mod tests {
             (value_of(&secure, "secureClientPort"), value_of(&secure, "clientPort")),
             (Some("2181"), None)
         );
+    }
+
+    #[test]
+    fn a_dead_leader_is_noticed_after_six_seconds_unless_the_operator_counts_in_ticks() {
+        let times = |settings: Settings| {
+            let text = settings.text(MemberSettings { data_dir: "/d", client: None, members: None });
+            ["tickTime", "syncLimit", "maxSessionTimeout"]
+                .map(|name| value_of(&text, name).unwrap_or("-"))
+                .join(" ")
+        };
+
+        assert_eq!(times(settings("")), "500 12 40000");
+        assert_eq!(times(settings("syncLimit=8")), "2000 8 -");
+        assert_eq!(times(Settings { tick: Some(Duration::from_secs(3)), ..settings("") }), "3000 5 -");
     }
 
     #[test]

@@ -11,7 +11,7 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(600);
 /// A server that has responded before is restarted after this long without a response.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A leader is restarted if writes hang for this long although a majority follows it. A leader without a majority steps
-/// down by itself within `syncLimit` ticks, 10 seconds.
+/// down by itself within `syncLimit` ticks, 6 seconds.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Typical time from process start until the server accepts clients.
 const START_TIME: Duration = Duration::from_secs(15);

@@ -228,13 +228,7 @@ mod tests {
 
     fn settings() -> Settings {
         let others = parse_others("").unwrap();
-        Settings {
-            tick: Duration::from_secs(2),
-            snapshots: 5,
-            listens_everywhere: false,
-            is_secure: false,
-            others,
-        }
+        Settings { tick: None, snapshots: 5, listens_everywhere: false, is_secure: false, others }
     }
 
     #[test]
