@@ -45,6 +45,8 @@ pub(crate) fn fill(
                 add_defaults(&mut service, &project.directory);
                 project.inactive_traefiks.insert(name.clone(), service.clone());
             }
+            project.has_inactive_mounts |=
+                ["volumes", "volumes_from"].iter().any(|key| !service.list(key).is_empty());
             project.disabled.extend(crate::pre_start::steps(&name, &service).map(|(step, _)| step));
             project.disabled.insert(name);
         }

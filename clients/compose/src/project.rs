@@ -35,6 +35,8 @@ pub struct Project {
     pub configs: Map,
     /// The names of the other services. Optional dependencies may name them.
     pub disabled: BTreeSet<String>,
+    /// Whether one of them mounts anything.
+    pub has_inactive_mounts: bool,
     /// Those of them that are a Traefik for which the ingress can stand in. They lack the variables of their env files.
     pub inactive_traefiks: Map,
     /// The profiles of all services, active or not.

@@ -35,6 +35,8 @@ pub struct Stack {
     pub placement_sets: Vec<PlacementSet>,
     /// Indexes of the single instances that rely on their host, and so belong on the stack's home agent.
     pub host_users: Vec<usize>,
+    /// Whether a later command may mount the data of several sets in one container, as a backup service in a profile does.
+    pub gathers_data: bool,
     /// The warning about memory limits, and the objects that have none. It is printed only if one of them changes.
     pub unlimited: Option<(Problem, Vec<usize>)>,
     /// All named volumes by path, including those with a copy on each agent, which are in no set.

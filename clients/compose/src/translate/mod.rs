@@ -209,6 +209,7 @@ fn assemble(context: &Context<'_>, is_literal: bool) -> Stack {
     stack.networks = separation::networks(&workloads, &stack.objects);
     stack.objects.extend(network::objects(context, &workloads));
     stack.host_users = (0..workloads.len()).filter(|index| workloads[*index].uses_host()).collect();
+    stack.gathers_data = context.project.has_inactive_mounts;
     stack.needs_dns = workloads.iter().filter(|workload| workload.network.is_overlay()).count() > 1;
     stack.placement_sets = placement::sets(&workloads);
     let named_volumes = workloads.iter().flat_map(|workload| &workload.mounts.named);

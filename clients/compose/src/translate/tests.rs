@@ -559,3 +559,16 @@ fn start_period_is_known_apart_from_the_interval() {
     assert_eq!(start_period("healthcheck: {test: ok}"), Some(0));
     assert_eq!(start_period("healthcheck: {disable: true}"), None);
 }
+
+#[test]
+fn a_deployed_job_stays_one_under_no_recreate_although_nothing_waits_for_it() {
+    let setup = "services:\n  setup: {image: app}\n";
+    let waiting = "  web: {image: app, depends_on: {setup: {condition: service_completed_successfully}}}\n";
+    let job = stack(&format!("{setup}{waiting}")).objects.into_iter().find(|object| object.kind == Kind::Job);
+    let deployed = std::collections::BTreeMap::from([("setup".to_owned(), job.unwrap().definition)]);
+
+    for (keeps_deployed, expected) in [(true, Kind::Job), (false, Kind::App)] {
+        let options = Options { keeps_deployed, deployed: deployed.clone(), ..Options::default() };
+        assert_eq!(Shop::with(&[]).translate(setup, &options).unwrap().objects[0].kind, expected);
+    }
+}

@@ -4,7 +4,8 @@
 //! the use of a host, a shared network namespace, and the choice among several copies.
 //!
 //! A set stays where its data is, or where it runs. A new one that uses its host goes to the stack's home agent: that of
-//! the other such sets, unless another agent has more of its host paths.
+//! the other such sets, unless another agent has more of its host paths. If the stack [gathers its data](Stack::gathers_data), all
+//! sets go there while it has room.
 
 pub mod capacity;
 pub mod hosts;
@@ -118,6 +119,7 @@ struct Placer<'a> {
     hosts: &'a Hosts,
     /// The agent of the sets that use their host, once one is known.
     home: Option<&'a str>,
+    gathers_data: bool,
     /// The host paths of those sets, and the CPUs and memory that they request together.
     at_home: (Vec<String>, [f64; 2]),
     map: VolumeMap,
@@ -208,7 +210,12 @@ impl<'a> Cluster<'a> {
 
     /// The home agent, if a service of the stack or its data has decided that.
     fn find_home(self, stack: &Stack, map: &VolumeMap) -> Option<&'a str> {
-        let users = || stack.host_users.iter().map(|index| &stack.objects[*index]);
+        let mut indexes = stack.host_users.clone();
+        if stack.gathers_data {
+            indexes.extend(stack.placement_sets.iter().flat_map(|set| &set.members));
+        }
+
+        let users = || indexes.iter().map(|index| &stack.objects[*index]);
         let paths: Vec<String> = users().flat_map(|object| object.definition.named_volumes()).collect();
         let holders = paths.iter().flat_map(|path| map.copies(path)).map(|copy| copy.host.as_str());
         let user_hosts = users()
@@ -246,7 +253,16 @@ pub fn place(
 
     let map = records.to_map();
     let home = cluster.find_home(stack, &map);
-    let mut placer = Placer { agents, hosts, home, at_home, map, force, promised: BTreeMap::new() };
+    let mut placer = Placer {
+        agents,
+        hosts,
+        home,
+        gathers_data: stack.gathers_data,
+        at_home,
+        map,
+        force,
+        promised: BTreeMap::new(),
+    };
     let given_up = replica_volumes::check(stack, snapshot, agents, &mut placer.map, force, findings);
     let mut placed = Placed { given_up, ..Placed::default() };
     let has_errors = !findings.errors.is_empty();
@@ -407,7 +423,10 @@ impl<'a> Placer<'a> {
         findings: &mut Findings,
     ) -> Result<&'a AgentState, PlacementError> {
         let host = state.agent.hostname.as_str();
-        let home = if demand.uses_host { *self.home.get_or_insert(host) } else { host };
+        if demand.uses_host || self.gathers_data {
+            self.home.get_or_insert(host);
+        }
+        let home = if demand.uses_host { self.home.unwrap_or(host) } else { host };
         for member in &demand.members {
             let id = &member.id;
             let problem = |text: String| member.location.problem(text);
@@ -583,11 +602,12 @@ impl<'a> Placer<'a> {
             let has_content = |path: &&str| self.hosts.find(state, path) == Some(HostPath::Present);
             let is_empty_path = |path: &&str| self.hosts.find(state, path) == Some(HostPath::Empty);
             let member_paths = || demand.members.iter().flat_map(|member| host_paths(member));
-            let shared_paths = if demand.uses_host { all_paths.as_slice() } else { &[] };
+            let shared_paths =
+                if demand.uses_host || (self.gathers_data && has_room) { all_paths.as_slice() } else { &[] };
             let shared = || shared_paths.iter().map(String::as_str);
             // In place, any service may later mount a path of the project beside its volumes.
             let is_in_place = demand.members[0].definition.label(api::labels::IN_PLACE_LABEL).is_some();
-            let prefers_home = demand.uses_host || (is_in_place && has_room);
+            let prefers_home = demand.uses_host || ((is_in_place || self.gathers_data) && has_room);
             // The criteria are compared in this order; free memory breaks ties.
             let order = [
                 member_paths().filter(has_content).count(),

@@ -79,6 +79,25 @@ fn new_volumes_go_to_the_agent_with_the_most_room() {
 }
 
 #[test]
+fn a_stack_that_gathers_its_data_keeps_it_on_one_agent_while_that_has_room() {
+    for (gathers_data, mem, expected) in
+        [(false, 200.0, "a2 a1"), (true, 200.0, "a2 a2"), (true, 300.0, "a2 a1")]
+    {
+        let agents = [agent("a1", 500, &[]), agent("a2", 512, &[])];
+        let mut stack = Stack { gathers_data, ..stack(json!([{"id": "/a"}, {"id": "/b"}])) };
+        stack.placement_sets =
+            [0, 1].map(|index| PlacementSet { members: vec![index], mem, ..PlacementSet::default() }).into();
+
+        let (snapshot, records) = (&snapshot(json!([])), &Records::default());
+        let cluster = Cluster { snapshot, agents: &agents, records, hosts: &Hosts::default() };
+        place(&mut stack, &BTreeSet::new(), cluster, false, &mut Findings::default());
+
+        let pins = stack.objects.iter().filter_map(|object| object.definition.pinned_host());
+        assert_eq!(Vec::from_iter(pins).join(" "), expected);
+    }
+}
+
+#[test]
 fn guest_without_volumes_is_pinned_beside_the_volume_of_its_owner() {
     let agents = [agent("a1", 256, &["/state"]), agent("a2", 512, &[])];
     let docker = json!({"parameters": [{"key": "network-of", "value": "/vpn"}]});
