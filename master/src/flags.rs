@@ -96,6 +96,9 @@ model::flags! {
         /// File with the host names of the agents that are offered, one on each line. It is read again every 5 seconds.
         /// Default: all agents.
         whitelist: Option<PathBuf>,
+        /// Probe the hosts of silent agents, so that Marathon starts a stand-in for a stateless site within seconds of its
+        /// host's death.
+        stand_ins: bool,
         /// Allow quota for roles such as eng/web, which Mesos refuses.
         quota_for_subroles: bool,
         /// Minimum size of an offer, as alternatives such as cpus:1;mem:128|disk:1000. Empty: no minimum.

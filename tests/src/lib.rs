@@ -135,6 +135,8 @@ mod seeds;
 #[cfg(test)]
 mod sharing;
 #[cfg(test)]
+mod silent_hosts;
+#[cfg(test)]
 mod stack_records;
 #[cfg(test)]
 mod subscriber_checker;

@@ -118,6 +118,7 @@ pub fn settings(instance: u64, epoch: u64) -> Settings {
         max_agent_ping_timeouts: 5,
         agent_reregister_timeout: Duration::from_secs(600),
         shortens_recovery: false,
+        stand_ins: false,
         allocation_interval: Duration::from_secs(1),
         heartbeat_interval: Duration::from_secs(15),
         offer_timeout: None,
@@ -160,7 +161,8 @@ impl World {
         let mut settings = settings(instance, contents.epoch);
         settings.offer_timeout = self.seed.is_multiple_of(3).then_some(Duration::from_secs(30));
         settings.agent_removal_interval = self.seed.is_multiple_of(5).then_some(Duration::from_secs(20));
-        if self.has_framework() {
+        settings.stand_ins = self.has_stand_ins;
+        if self.has_framework() && !self.has_stand_ins {
             framework::cluster::shorten_timeouts(self.seed, &mut settings);
         }
         let state = State::new(settings, self.random.next_u64(), steady(self.now));
@@ -358,6 +360,7 @@ impl World {
             Effect::ToOperator { event, .. } => self.check_operator_event(instance, event),
             Effect::ToOperators(event) => self.check_operator_event(instance, event),
             Effect::Answer { call, outcome } => self.check_answer(instance, call, outcome),
+            Effect::ProbeHost(probe) => self.probe_host(instance, probe),
             Effect::StepDown { .. } | Effect::RecordDenial { .. } => {}
         }
     }

@@ -97,6 +97,14 @@ impl Network {
         Some(connection.to_peer)
     }
 
+    /// Holds back the messages of a connection in both directions, without breaking it.
+    pub fn stall(&mut self, id: u64, until: Instant) {
+        if let Some(connection) = self.connections.get_mut(&id) {
+            connection.to_master = connection.to_master.max(until);
+            connection.to_peer = connection.to_peer.max(until);
+        }
+    }
+
     /// Whether a connection is open, and all messages on it have arrived.
     pub fn is_idle(&self, id: u64, now: Instant) -> bool {
         self.connections.get(&id).is_some_and(|c| {

@@ -241,6 +241,7 @@ impl Scenario {
             Effect::Answer { outcome: Err(refused), .. } => {
                 format!("answer: {} {refused}", refused.status())
             }
+            Effect::ProbeHost(probe) => format!("probe of {}", probe.address),
             Effect::RecordDenial { action, .. } => format!("audit log: {action} is denied"),
             Effect::StepDown { why } => format!("the master steps down: {why}"),
         };

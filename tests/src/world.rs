@@ -102,6 +102,8 @@ pub struct World {
     pub random: SeededRng,
     /// Whether faults are injected.
     pub chaotic: bool,
+    /// Whether masters probe silent hosts, and have their usual timeouts.
+    pub has_stand_ins: bool,
     queue: BTreeMap<(Instant, u64), SimEvent>,
     scheduled: u64,
     at_once: u32,
@@ -158,6 +160,7 @@ impl World {
             now: START,
             random: SeededRng::new(seed),
             chaotic: false,
+            has_stand_ins: false,
             queue: BTreeMap::new(),
             scheduled: 0,
             at_once: 0,

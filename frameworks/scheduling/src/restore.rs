@@ -66,6 +66,7 @@ pub struct TaskFacts {
     pub images: Vec<String>,
     pub since: Option<Timestamp>,
     pub definition: Option<String>,
+    pub is_stand_in: bool,
 }
 
 impl TaskFacts {
@@ -86,6 +87,7 @@ impl TaskFacts {
             images: facts.images,
             since: facts.since.map(Timestamp::from_secs_f64),
             definition: facts.definition,
+            is_stand_in: facts.is_stand_in,
         }))
     }
 }

@@ -62,6 +62,10 @@ pub const GENERATION_LABEL: &str = "tepui.stack.generation";
 pub const DEFINITION_LABEL: &str = "tepui.definition";
 /// The dependencies of a Compose service that need only run, not be healthy, separated by commas.
 pub const STARTED_LABEL: &str = "tepui.stack.after-start";
+/// The apps on which a Compose service depends only through one-shot services, separated by commas.
+pub const INDIRECT_DEPENDENCIES_LABEL: &str = "tepui.stack.indirect-dependencies";
+/// Whether an app gets stand-ins while its hosts are dead: `true` or `false`.
+pub const STAND_IN_OPTION: &str = "TEPUI_STAND_IN";
 /// The seconds for which new instances must run before they count as working.
 pub const READY_DELAY_LABEL: &str = "TEPUI_READY_DELAY";
 /// The seconds after which a deployment has failed.

@@ -111,6 +111,7 @@ mod tests {
             name: "web".to_owned(),
             agent: "A".into(),
             published: Some(Endpoint {
+                serves_reads: false,
                 status: EndpointStatus::Ready,
                 host: [10, 0, 0, 1].into(),
                 is_assumed: false,

@@ -15,6 +15,8 @@ pub const ENDPOINT_LABEL: &str = "tepui.endpoint";
 /// Label of a task that gets traffic only while its scheduler reports it as ready. It is also the executor id of the
 /// MESSAGE calls with these reports, which the master handles itself.
 pub const READINESS_GATE: &str = "tepui.readiness_gate";
+/// Label of a task that only serves while the host of another is dead. Its value is a [`StandIn`].
+pub const STAND_IN_LABEL: &str = "tepui.stand_in";
 /// Label of an app, pod or job. With `false` its tasks don't get `HOST` and `PORT`, which many servers bind to.
 pub const PORT_VARIABLES_LABEL: &str = "TEPUI_PORT_VARIABLES";
 /// Label of a task or executor: its host ports that accept only the cluster's hosts, separated by commas.
@@ -25,6 +27,32 @@ pub const FIREWALLED_PORTS_LABEL: &str = "tepui.unpublished_ports";
 pub const LOCAL_PORTS_LABEL: &str = "tepui.local_ports";
 /// The PTR records of this name list the zones that agents forward to the DNS servers of `tepui server`.
 pub const DNS_ZONES_NAME: &str = "_zones.mesos.";
+
+/// The traffic that a stand-in takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StandIn {
+    /// Only GET and HEAD through the ingress, since what it stores is discarded.
+    Reads,
+    /// All, like any instance.
+    All,
+}
+
+impl StandIn {
+    /// The value of [`STAND_IN_LABEL`].
+    pub fn as_str(self) -> &'static str {
+        match self {
+            StandIn::Reads => "reads",
+            StandIn::All => "all",
+        }
+    }
+
+    /// Reads a task's label.
+    pub fn from_labels(labels: Option<&wire::v1::Labels>) -> Option<StandIn> {
+        let value = crate::services::label(labels, STAND_IN_LABEL)?;
+        [StandIn::Reads, StandIn::All].into_iter().find(|kind| kind.as_str() == value)
+    }
+}
 
 /// How well the master reaches a task's agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,12 +132,26 @@ pub struct Endpoint {
     /// The task has a [`READINESS_GATE`], and a new leader assumes that it is ready until its scheduler reports again.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub is_assumed: bool,
+    /// The task is a working [`StandIn::Reads`]. Its status is `NotReady`, which keeps all other traffic away.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub serves_reads: bool,
 }
 
 impl Endpoint {
     /// The endpoint of a task that doesn't run.
-    pub const DOWN: Endpoint =
-        Endpoint { status: EndpointStatus::Down, host: IpAddr::V4(Ipv4Addr::UNSPECIFIED), is_assumed: false };
+    pub const DOWN: Endpoint = Endpoint::new(EndpointStatus::Down, IpAddr::V4(Ipv4Addr::UNSPECIFIED));
+
+    /// An ordinary endpoint with a known status.
+    pub const fn new(status: EndpointStatus, host: IpAddr) -> Endpoint {
+        Endpoint { status, host, is_assumed: false, serves_reads: false }
+    }
+
+    /// The same endpoint for a [`StandIn::Reads`].
+    #[must_use]
+    pub fn for_reads(self) -> Endpoint {
+        let serves_reads = self.status == EndpointStatus::Ready;
+        Endpoint { status: self.status.max(EndpointStatus::NotReady), serves_reads, ..self }
+    }
 
     /// Decides whether a task can take traffic, from its own state and the reachability of its agent.
     pub fn of(task: &TaskFacts) -> Endpoint {
@@ -126,7 +168,7 @@ impl Endpoint {
             (_, Reachability::Unreachable) => return Endpoint::DOWN,
             (status, _) => status,
         };
-        Endpoint { status, host: task.host, is_assumed: false }
+        Endpoint::new(status, task.host)
     }
 
     /// The value of [`ENDPOINT_LABEL`].

@@ -219,6 +219,7 @@ fn settings(flags: &Flags) -> Result<Settings, BadFlag> {
         max_agent_ping_timeouts: at_least_one(&flags.max_agent_ping_timeouts)?,
         agent_reregister_timeout: between(&flags.agent_reregister_timeout, 600..=u64::MAX)?,
         shortens_recovery: false,
+        stand_ins: flags.stand_ins.get()?,
         allocation_interval: allocation_interval(flags)?,
         heartbeat_interval: Duration::from_secs(15),
         offer_timeout: offer_timeout(flags)?,

@@ -222,6 +222,7 @@ fn remove_agent(state: &mut State, agent: &AgentId, removal: AgentRemoval) {
 
     state.networks.needs.remove(agent);
     maintenance::on_agent_removed(state, agent);
+    super::dead_hosts::forget(state, agent);
     if let Some(row) = state.agents.remove(agent) {
         state.allocator.remove_agent(agent);
         state.liveness.forget(agent);

@@ -262,6 +262,7 @@ pub(super) fn add_registered_agent(
         disconnected: None,
         silent_since: None,
         is_cut_off: false,
+        is_host_dead: false,
         reported_problem: None,
         unlisted_since: None,
         is_out_of_disk: false,

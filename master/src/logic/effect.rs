@@ -34,6 +34,8 @@ pub enum Effect {
     CloseLink {
         link: LinkId,
     },
+    /// Connect to an agent's port, then report [`HostProbed`](super::Event::HostProbed).
+    ProbeHost(super::HostProbe),
     ToFramework {
         stream: StreamId,
         event: SchedulerEvent,

@@ -6,7 +6,9 @@
 use std::mem::take;
 use std::time::Duration;
 
-use model::endpoints::{Endpoint, READINESS_GATE, Reachability, ReadinessReport, TaskFacts, host_address};
+use model::endpoints::{
+    Endpoint, READINESS_GATE, Reachability, ReadinessReport, StandIn, TaskFacts, host_address,
+};
 use model::{AgentId, CowMap, FrameworkId, Moment, TaskState};
 use wire::v1;
 
@@ -22,7 +24,12 @@ impl Task {
     /// The task's endpoint, given the registered and the unreachable agents.
     pub fn endpoint(&self, agents: &CowMap<AgentId, Agent>, lost: &CowMap<AgentId, LostAgent>) -> Endpoint {
         let Some(facts) = self.facts(agents, lost) else { return Endpoint::DOWN };
-        Endpoint { is_assumed: self.is_readiness_assumed, ..Endpoint::of(&facts) }
+        let endpoint = Endpoint { is_assumed: self.is_readiness_assumed, ..Endpoint::of(&facts) };
+        if self.stand_in() == Some(StandIn::Reads) { endpoint.for_reads() } else { endpoint }
+    }
+
+    pub(super) fn stand_in(&self) -> Option<StandIn> {
+        StandIn::from_labels(self.info.labels.as_ref())
     }
 
     /// The facts that decide the endpoint. None if the task has statuses but no RUNNING yet, or its agent's address is unknown.
@@ -39,7 +46,8 @@ impl Task {
             (TaskState::Running, Reachability::Unreachable, &row.address, &row.hostname)
         } else {
             let row = agents.get(&self.agent)?;
-            let agent = if row.is_cut_off { Reachability::Silent } else { Reachability::Responding };
+            let is_silent = row.is_cut_off || row.is_host_dead;
+            let agent = if is_silent { Reachability::Silent } else { Reachability::Responding };
             (self.latest_state, agent, &row.facts.address, &row.facts.info.hostname)
         };
 
@@ -113,7 +121,7 @@ pub(super) fn on_readiness_report(state: &mut State, framework: &FrameworkId, da
     // `is_withheld` is the opposite of ready, so equal values mean a change.
     let changes_readiness = task.is_some_and(|task| {
         (task.is_withheld == report.ready || task.is_readiness_assumed)
-            && (is_service || has_readiness_gate(&task.info))
+            && (is_service || has_readiness_gate(&task.info) || task.stand_in().is_some())
     });
     if changes_readiness {
         state.tasks.update(&key, |task| {

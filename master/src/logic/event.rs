@@ -100,6 +100,10 @@ pub enum Event {
         /// Time of the last message while the agent is silent; none when it responds again.
         since: Option<Timestamp>,
     },
+    /// A heartbeat is overdue, or a message has arrived after that.
+    LinkOverdue { link: LinkId, is_overdue: bool },
+    /// The result of [`Effect::ProbeHost`](super::Effect::ProbeHost).
+    HostProbed { probe: Box<super::HostProbe>, result: super::ProbeResult },
     /// A link was closed.
     LinkLost { link: LinkId },
     /// A scheduler subscribes. It gets a SUBSCRIBED or ERROR event on the stream.

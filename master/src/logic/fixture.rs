@@ -18,6 +18,7 @@ pub fn settings() -> Settings {
         max_agent_ping_timeouts: 5,
         agent_reregister_timeout: second,
         shortens_recovery: false,
+        stand_ins: false,
         allocation_interval: second,
         heartbeat_interval: second,
         offer_timeout: None,

@@ -17,6 +17,11 @@ use super::unreachable_queue;
 /// If a larger share of the agents is missing, the network or the power has probably failed.
 const MAX_DEAD_SHARE: f64 = 0.5;
 
+/// Whether so many agents are missing that their hosts are probably not the cause.
+pub(super) fn is_widespread(missing: usize, total: usize) -> bool {
+    share(missing, total) > MAX_DEAD_SHARE
+}
+
 /// Starts the wait, after the registry is loaded.
 pub(super) fn on_elected(state: &mut State) {
     state.liveness.recovered_at_election = state.agents.recovered().len();

@@ -17,6 +17,7 @@ mod call_error;
 mod calls;
 mod claims;
 mod counters;
+mod dead_hosts;
 mod effect;
 mod endpoints;
 mod event;
@@ -82,6 +83,7 @@ use model::{Instant, Moment, Timestamp};
 pub use call_error::{CallError, SubscriptionError};
 pub use claims::{ClaimAction, ClaimChanges, ClaimRecords, ClaimRow, ClaimTable};
 pub use counters::{CounterName, FrameworkCounters, MasterCounters};
+pub use dead_hosts::{HostProbe, PROBE_INTERVAL, ProbeResult};
 pub use effect::{Effect, OfferOut, SchedulerEvent};
 pub use event::{Event, OperatorAction, SchedulerAction, Subscription};
 pub use grants::GrantsRequest;
@@ -212,11 +214,16 @@ impl State {
             Event::ImageStatus { link, status } => self.pulls.on_status(link, *status),
             Event::VolumesHeld { link, report } => volumes::on_report(self, link, &report),
             Event::ImagesHeld { link, images } => images::on_held(self, link, images),
-            Event::ClusterServers(servers) => networks::isolation::on_servers(self, *servers),
+            Event::ClusterServers(servers) => {
+                networks::isolation::on_servers(self, *servers);
+                dead_hosts::on_servers(self);
+            }
             Event::WhitelistChanged(whitelist) => whitelist::on_changed(self, whitelist),
             Event::Pong { link, problem } => pings::on_pong(self, link, problem),
             Event::HostProblems { link, problems } => problems::on_host_problems(self, link, problems),
             Event::LinkSilence { link, since } => problems::on_link_silence(self, link, since),
+            Event::LinkOverdue { link, is_overdue } => dead_hosts::on_overdue(self, link, is_overdue),
+            Event::HostProbed { probe, result } => dead_hosts::on_probed(self, &probe, result),
             Event::ToTracker { link, message } => images::tracker::on_message(self, link, *message),
             Event::LinkLost { link } => {
                 self.tracker.leave(link);
@@ -253,6 +260,7 @@ impl State {
                 Timer::Ping(agent, generation) => pings::on_ping_timeout(self, &agent, generation),
                 Timer::Reregister(agent, lost) => pings::on_reregister_timeout(self, &agent, lost),
                 Timer::DisconnectGrace(agent, lost) => endpoints::on_grace_over(self, &agent, lost),
+                Timer::HostProbe(agent, suspicion) => dead_hosts::probe(self, &agent, suspicion),
                 Timer::ReleaseQuota => self.allocator.clear_missing_agents(),
                 Timer::RecoveryOver => missing_agents::on_timer(self),
                 Timer::Missing(after) => missing_agents::mark_missing(self, Some(after)),

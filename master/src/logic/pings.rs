@@ -12,7 +12,7 @@ use super::state::State;
 use super::status::StatusUpdate;
 use super::timers::Timer;
 use super::unreachable_queue::{self, UnreachableQueue};
-use super::{endpoints, offers, problems};
+use super::{dead_hosts, endpoints, offers, problems};
 
 /// Failure detection of agents.
 #[derive(Debug, Default)]
@@ -47,6 +47,7 @@ struct Pings {
 
 /// Starts pinging an agent. Mesos: the first ping goes out at once.
 pub(super) fn start_pings(state: &mut State, agent: &AgentId) {
+    dead_hosts::clear(state, agent);
     state.liveness.last_generation += 1;
     let generation = state.liveness.last_generation;
     state.liveness.pings.insert(agent.clone(), Pings { generation, ..Pings::default() });
@@ -63,6 +64,7 @@ fn send_ping(state: &mut State, agent: &AgentId) {
     state.timers.set(due, Timer::Ping(agent.clone(), pings.generation));
     let unix_secs = Some(super::tokens::unix_secs(state));
     state.send_to_agent(agent, link::Ping { sequence, connected: true, unix_secs });
+    dead_hosts::on_ping(state, agent);
 }
 
 /// Handles a ping timeout: sends the next ping, or starts to mark the agent unreachable.
@@ -99,6 +101,7 @@ pub(super) fn on_pong(state: &mut State, link: LinkId, problem: Option<Unreadine
 /// Marks an agent as responding: clears its missed pings and removes it from the queue of unreachable agents.
 pub(super) fn mark_responding(state: &mut State, agent: &AgentId) {
     unreachable_queue::cancel(state, agent);
+    dead_hosts::clear(state, agent);
     if let Some(pings) = state.liveness.pings.get_mut(agent) {
         pings.unanswered = false;
         pings.missed = 0;
@@ -113,6 +116,7 @@ pub(super) fn on_link_lost(state: &mut State, link: LinkId) {
     let address = state.agents.get(&agent).map_or("", |row| &row.facts.address);
     tracing::info!(agent_id = %agent, %address, "agent disconnected");
     mark_disconnected(state, &agent);
+    dead_hosts::on_link_lost(state, &agent);
     offers::rescind_of_agent(state, &agent);
     complete_unrecoverable_tasks(state, &agent);
 }

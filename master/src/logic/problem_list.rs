@@ -16,6 +16,7 @@ impl State {
             super::agent_problems::of_levels,
             super::agent_problems::of_hosts,
             super::agent_problems::of_drains,
+            super::dead_hosts::problems,
             super::networks::paths::problems,
             super::volumes::problems,
             super::claims::shared_names,

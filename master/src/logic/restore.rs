@@ -79,6 +79,7 @@ pub(super) fn add_facts(state: &State, framework: &Framework, task: &Task, statu
     let mut labels = task.info.labels.iter().flat_map(|list| &list.labels);
     let mut facts = TaskFacts {
         definition: labels.rfind(|label| label.key == DEFINITION_LABEL).and_then(|label| label.value.clone()),
+        is_stand_in: task.stand_in().is_some(),
         agent: Some(agent.facts.info.clone()),
         since: task.statuses.first().and_then(|status| status.timestamp),
         ..TaskFacts::default()

@@ -47,6 +47,8 @@ pub struct Settings {
     pub agent_reregister_timeout: Duration,
     /// Whether a recovered agent normally gets only the time of its pings instead. Only `tepui server` sets it.
     pub shortens_recovery: bool,
+    /// Whether hosts are probed, so that Marathon can start stand-ins for the dead ones.
+    pub stand_ins: bool,
     /// Interval between two rounds of the allocator. Mesos: 1 s.
     pub allocation_interval: Duration,
     /// Interval between two heartbeats of an event stream. Mesos: 15 s.
@@ -133,6 +135,7 @@ pub struct State {
     pub(super) subscribers: Subscribers,
     pub(super) access: AccessState,
     pub(super) liveness: Liveness,
+    pub(super) dead_hosts: super::dead_hosts::DeadHosts,
     pub(super) host_problems: super::agent_problems::HostProblems,
     pub(super) history_requests: HistoryRequests,
     pub(super) pulls: Pulls,
@@ -209,6 +212,7 @@ impl State {
             subscribers: Default::default(),
             access: Default::default(),
             liveness: Default::default(),
+            dead_hosts: Default::default(),
             host_problems: Default::default(),
             history_requests: Default::default(),
             pulls: Default::default(),

@@ -24,6 +24,8 @@ pub enum Timer {
     Reregister(AgentId, Moment),
     /// The tasks of an agent that lost its link at this time leave the rotation.
     DisconnectGrace(AgentId, Moment),
+    /// The next probe of an overdue agent's host, with the number of the suspicion.
+    HostProbe(AgentId, u64),
     /// Agents that aren't back after an election stop counting against quota limits.
     ReleaseQuota,
     /// The time of the agents that aren't back after an election may be over.

@@ -20,7 +20,6 @@ use tokio::sync::{mpsc, oneshot, watch};
 use wire::link::{self, FromMaster, OpenTunnel, from_master};
 
 use super::handle::{AgentConnection, EventSources, Handle, Input, LostStream, PeerConnection};
-use super::launch_log;
 use super::operator_stream::{EncodedEvent, OperatorStreamItem};
 use super::registrar::{Registrar, RegistrarContext, Written};
 use super::resolutions::Resolutions;
@@ -28,6 +27,7 @@ use super::service_metrics::LoopIteration;
 use super::tunnels::TunnelError;
 use super::view_reclaimer::{SharedView, ViewReclaimer};
 use super::wakeups::Wakeups;
+use super::{host_probes, launch_log};
 use crate::MasterError;
 use crate::logic::{
     CallError, CallId, CounterName, Effect, Event, LinkId, OperatorEvent, RegistryOperation, RegistryState,
@@ -480,6 +480,7 @@ impl EventLoop {
                     agent.peer.close();
                 }
             }
+            Effect::ProbeHost(probe) => drop(background::spawn(host_probes::run(self.handle.clone(), probe))),
             Effect::ToFramework { stream, event } => self.send_to_framework(stream, event),
             Effect::CloseStream { stream } => self.close_stream(stream),
             Effect::ToOperators(event) => self.send_to_operators(event),

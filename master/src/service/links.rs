@@ -43,6 +43,8 @@ const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(15);
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for resolving the host name in an agent's certificate.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time without messages after which a heartbeat is overdue.
+const OVERDUE_AFTER: Duration = link::HEARTBEAT_INTERVAL.saturating_add(Duration::from_millis(500));
 /// Time without messages after which an agent that sends heartbeats counts as silent. Two heartbeats are missing then.
 const MAX_SILENCE: Duration = Duration::from_secs(8);
 /// Additional wait before a silent agent is reported. If this process itself was stopped, it reads the messages that
@@ -393,6 +395,14 @@ struct AgentMessages {
     has_heartbeats: bool,
 }
 
+/// How long nothing has arrived.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Quiet {
+    Briefly,
+    Overdue,
+    Silent,
+}
+
 enum Received {
     Event(Event),
     Heartbeat,
@@ -406,14 +416,18 @@ enum Received {
 /// be small: messages become events before the task waits, and its arguments are small.
 async fn read(handle: Arc<Handle>, mut messages: AgentMessages) {
     let link = messages.link;
-    let mut is_silent = false;
+    let mut quiet = Quiet::Briefly;
     loop {
-        let was_silent = std::mem::take(&mut is_silent);
-        let event = match messages.receive(messages.has_heartbeats && !was_silent).await {
+        let before = std::mem::replace(&mut quiet, Quiet::Briefly);
+        let event = match messages.receive(before).await {
             Received::Event(event) => Some(event),
             Received::Heartbeat => None,
+            Received::Silence if before == Quiet::Briefly => {
+                quiet = Quiet::Overdue;
+                Some(Event::LinkOverdue { link, is_overdue: true })
+            }
             Received::Silence => {
-                is_silent = true;
+                quiet = Quiet::Silent;
                 let since = Some(clock::now().wall - MAX_SILENCE - SILENCE_CHECK);
                 Some(Event::LinkSilence { link, since })
             }
@@ -421,7 +435,11 @@ async fn read(handle: Arc<Handle>, mut messages: AgentMessages) {
         };
 
         // A message of any kind ends the silence.
-        if was_silent && handle.send(Event::LinkSilence { link, since: None }).await.is_err() {
+        let has_returned = quiet == Quiet::Briefly && before != Quiet::Briefly;
+        if has_returned && handle.send(Event::LinkOverdue { link, is_overdue: false }).await.is_err() {
+            return;
+        }
+        if before == Quiet::Silent && handle.send(Event::LinkSilence { link, since: None }).await.is_err() {
             return;
         }
         if let Some(event) = event
@@ -436,13 +454,16 @@ async fn read(handle: Arc<Handle>, mut messages: AgentMessages) {
 }
 
 impl AgentMessages {
-    /// Waits for the next message, or with `detects_silence` until the agent has been silent for too long.
-    async fn receive(&mut self, detects_silence: bool) -> Received {
-        if !detects_silence {
+    /// Waits for the next message, or until the agent has been quiet for the next longer time.
+    async fn receive(&mut self, quiet: Quiet) -> Received {
+        if !self.has_heartbeats || quiet == Quiet::Silent {
             return self.next().await;
         }
-        match tokio::time::timeout(MAX_SILENCE, self.next()).await {
+
+        let limit = if quiet == Quiet::Briefly { OVERDUE_AFTER } else { MAX_SILENCE - OVERDUE_AFTER };
+        match tokio::time::timeout(limit, self.next()).await {
             Ok(received) => received,
+            Err(_) if quiet == Quiet::Briefly => Received::Silence,
             Err(_) => tokio::time::timeout(SILENCE_CHECK, self.next()).await.unwrap_or(Received::Silence),
         }
     }

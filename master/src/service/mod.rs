@@ -5,6 +5,7 @@ mod backup_timer;
 mod cluster_servers;
 mod event_loop;
 mod handle;
+mod host_probes;
 mod idle_tunnels;
 mod launch_log;
 mod leader_election;

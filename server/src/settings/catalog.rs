@@ -137,8 +137,8 @@ pub const MASTER: Part = Part {
         max_operator_event_stream_subscribers max_unreachable_tasks_per_framework min_allocatable_resources
         offer_constraints_re2_max_program_size offer_timeout publish_per_framework_metrics quota_for_subroles
         rate_limits recovery_agent_removal_limit registry_fetch_timeout registry_gc_interval registry_max_agent_age
-        registry_max_agent_count registry_store_timeout require_agent_domain roles root_submissions virtual_addresses
-        weights whitelist zk_session_timeout",
+        registry_max_agent_count registry_store_timeout require_agent_domain roles root_submissions stand_ins
+        virtual_addresses weights whitelist zk_session_timeout",
     derived: &[
         Derived("advertise_port port", "--master_port sets the master's port"),
         Derived("filter_gpu_resources", "the server sets it from --gpu_scheduling_behavior"),

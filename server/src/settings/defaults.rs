@@ -15,7 +15,7 @@ pub(super) const SERVER: [(&str, &str); 5] = [
 ];
 
 /// `--defaults=production`, for each component that has the flag.
-pub(super) const PRODUCTION: [(&str, &str); 9] = [
+pub(super) const PRODUCTION: [(&str, &str); 10] = [
     ("container_logger", "rotate"),
     ("enforce_min_free_disk", "true"),
     ("enforce_team_disk_quota", "true"),
@@ -28,6 +28,7 @@ pub(super) const PRODUCTION: [(&str, &str); 9] = [
     ("pulls_keep_min_free_disk", "true"),
     ("refused_rate_limit", "100/10mins"),
     ("restricted_rate_limit", "6000/1mins"),
+    ("stand_ins", "true"),
 ];
 
 /// The default of `--ingress_wait` in production and in `tepui dev`.

@@ -221,7 +221,10 @@ impl Cluster {
             Effect::Answer { outcome, .. } => assert_eq!(outcome, Ok(()), "a call is refused"),
             Effect::CloseStream { stream } => panic!("{stream:?} is closed"),
             Effect::StepDown { why } => panic!("the master steps down: {why}"),
-            Effect::ToOperators(_) | Effect::ToOperator { .. } | Effect::RecordDenial { .. } => {}
+            Effect::ToOperators(_)
+            | Effect::ToOperator { .. }
+            | Effect::RecordDenial { .. }
+            | Effect::ProbeHost(_) => {}
         }
     }
 

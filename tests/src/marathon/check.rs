@@ -91,6 +91,11 @@ impl Simulation {
             return self.check_stored_digest(app, *config, spec);
         }
         let RecordChange::Instance(id, Some(instance)) = change else { return };
+        // `stand_ins` checks them.
+        if instance.stand_in.is_some() {
+            return;
+        }
+
         self.update_contacts();
         self.check_opened_gate(id, instance);
         match self.store.instances.get(id).map(is_stopping) {
@@ -172,12 +177,14 @@ impl Simulation {
         if goal.config != instance.config {
             return self.fail(format!("{id:?} is launched with another config than that of the active goal"));
         }
-        let app_instances = || self.store.instances.iter().filter(|(id, _)| id.app == *app);
+        let app_instances =
+            || self.store.instances.iter().filter(|(id, i)| id.app == *app && i.stand_in.is_none());
         let is_known = |(_, instance): &(_, &Instance)| {
             self.is_connected_for(host_of(instance), Some(&instance.agent.id), FAULT_DETECTION)
         };
         let stored = app_instances().filter(is_known).map(|(id, _)| id);
-        let running = self.tasks.iter().filter(|(id, task)| id.app == *app && self.runs(task));
+        let running =
+            self.tasks.iter().filter(|(id, task)| id.app == *app && !task.is_stand_in && self.runs(task));
         let is_found = |task: &Task| {
             task.containers
                 .as_ref()

@@ -31,6 +31,7 @@ pub(super) struct Task {
     pub config: ConfigId,
     pub spec: SharedSpec,
     pub reservation: Option<ReservationId>,
+    pub is_stand_in: bool,
     /// The config that began its root, if it keeps one.
     pub roots: Option<String>,
     /// Host and containers of the tasks, once there is one.
@@ -110,6 +111,7 @@ impl Simulation {
                     config: launch.instance.config,
                     spec: launch.spec.clone(),
                     reservation: launch.instance.reservation_id(&launch.id),
+                    is_stand_in: launch.instance.stand_in.is_some(),
                     roots: launch.replica.as_ref().and_then(|replica| replica.definition.clone()),
                     containers: None,
                     serves_from: None,

@@ -10,7 +10,7 @@
 //! persistent volumes and drained agents to some simulations, `images` pulls, `digests` moving tags, and `ports` updates
 //! that must open a port. `replicas` makes apps Compose services. `convergence` has the deadlines after the last fault.
 //! `restores` restores backups of the cluster, `outages` has faults that last, and `renames` passes data from one app to the
-//! next. `logic` has all code that depends on the types of the scheduler's events and effects.
+//! next. `stand_ins` pauses hosts and cuts their power. `logic` has all code that depends on the types of the scheduler's events and effects.
 
 mod apps;
 mod check;
@@ -30,6 +30,7 @@ mod replicas;
 mod resident;
 mod restores;
 mod seeds;
+mod stand_ins;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

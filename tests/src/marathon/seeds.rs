@@ -6,6 +6,7 @@ use super::outages::Outages;
 use super::renames::Renames;
 use super::replicas::episodes::Episodes;
 use super::restores::Restores;
+use super::stand_ins::StandIns;
 use crate::framework::seeds;
 use crate::framework::simulation::Simulation as _;
 
@@ -18,6 +19,7 @@ const DEFAULT_SEEDS_WITH_EPISODES: u64 = 4;
 const DEFAULT_SEEDS_WITH_RESTORES: u64 = 6;
 const DEFAULT_SEEDS_WITH_OUTAGES: u64 = 10;
 const DEFAULT_SEEDS_WITH_RENAMES: u64 = 6;
+const DEFAULT_SEEDS_WITH_STAND_INS: u64 = 6;
 const DEFAULT_SEEDS_WITH_DEAD_HOST: u64 = 2;
 
 #[test]
@@ -132,6 +134,19 @@ fn data_has_one_writer_across_renames_and_deletions() {
         "{seeds} seeds: {events} events, {launches} launches, {failovers} failovers, {blind} changes on a lost host"
     );
     assert!(failovers > 0 && blind > 0, "too little happened");
+}
+
+#[test]
+fn stand_ins_serve_for_dead_hosts_and_do_no_harm_to_paused_ones() {
+    let Some([seeds, events, episodes, stand_ins, failovers]) =
+        seeds::run(DEFAULT_SEEDS_WITH_STAND_INS, StandIns::new)
+    else {
+        return;
+    };
+    println!(
+        "{seeds} seeds: {events} events, {episodes} episodes, {stand_ins} stand-ins, {failovers} failovers"
+    );
+    assert!(stand_ins > 0 && failovers > 0, "too little happened");
 }
 
 #[test]

@@ -56,6 +56,8 @@ pub(super) struct Row {
     #[serde(skip)]
     pub agent: String,
     pub ports: String,
+    #[serde(skip)]
+    pub is_stand_in: bool,
 }
 
 impl Row {
@@ -214,7 +216,28 @@ fn scheduled_row(row: Row, history: &History, is_stopped: bool) -> Row {
     Row { id: String::new(), state: "created", status, last_exit: None, ..row }
 }
 
+/// A row for each stand-in of an app. It has no number, since it is no replica.
+fn stand_in_rows(scope: &Scope, app: &WithJson<App>) -> Vec<Row> {
+    let base = Row::new(scope, &app.id, app.image());
+    let rows = app.progress.stand_ins.iter().map(|stand_in| Row {
+        id: stand_in.id.clone(),
+        name: format!("{}-stand-in", base.service),
+        state: if stand_in.is_serving { "running" } else { "created" },
+        status: format!("Stand-in that {}", stand_in.describe()),
+        host: stand_in.host.clone(),
+        is_stand_in: true,
+        ..base.clone()
+    });
+    rows.collect()
+}
+
 pub(super) async fn rows(clients: &Clients, scope: &Scope) -> anyhow::Result<Vec<Row>> {
+    let mut rows = rows_with_stand_ins(clients, scope).await?;
+    rows.retain(|row| !row.is_stand_in);
+    Ok(rows)
+}
+
+async fn rows_with_stand_ins(clients: &Clients, scope: &Scope) -> anyhow::Result<Vec<Row>> {
     let Services { apps, jobs } = Services::fetch(clients, scope).await?;
     let all_tasks = Box::pin(clients.master.tasks()).await?;
     let mut tasks = scope.tasks(&all_tasks);
@@ -223,6 +246,7 @@ pub(super) async fn rows(clients: &Clients, scope: &Scope) -> anyhow::Result<Vec
     for app in &apps {
         let active = super::replica::replicas(&tasks.remove(&scope.name_of(&app.id)).unwrap_or_default());
         rows.extend(numbered(app_rows(scope, app), &active));
+        rows.extend(stand_in_rows(scope, app));
     }
     for job in &jobs {
         let name = JobName::new(job_name(job)).map_err(anyhow::Error::msg)?;
@@ -289,7 +313,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
 
     let mut rows = with_clients(flags, async |clients| {
         scope.check_origin(&clients.master).await?;
-        let mut rows = rows(clients, &scope).await?;
+        let mut rows = rows_with_stand_ins(clients, &scope).await?;
         Box::pin(mark_unreachable(clients, &scope, &mut rows)).await;
         Ok(rows)
     })?;

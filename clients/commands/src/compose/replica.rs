@@ -34,8 +34,10 @@ fn kept_replica(task: &Task) -> Option<(u32, String)> {
 /// Docker: a container keeps its index while another is down, and indexes begin at 1 after an update. Marathon's numbers
 /// have gaps after a start-first update, so only the gaps of a definition that still runs are kept.
 pub(super) fn replicas<'a>(tasks: &[&'a Task]) -> BTreeMap<usize, &'a Task> {
+    let counted =
+        tasks.iter().copied().filter(|task| label(task, model::endpoints::STAND_IN_LABEL).is_none());
     let (ended, mut active): (Vec<&Task>, Vec<&Task>) =
-        tasks.iter().copied().partition(|task| task.is_terminal() || is_replaced(task, tasks));
+        counted.partition(|task| task.is_terminal() || is_replaced(task, tasks));
     active.sort_by_cached_key(|task| (kept_replica(task), task.id.clone()));
 
     let (numbers, definitions): (BTreeSet<u32>, BTreeSet<String>) =

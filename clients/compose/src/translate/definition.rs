@@ -47,6 +47,7 @@ pub(super) struct Workload<'a> {
     pub parameters: Parameters,
     pub labels: Labels<'a>,
     dependencies: Vec<String>,
+    indirect_dependencies: Vec<String>,
 }
 
 impl<'a> Workload<'a> {
@@ -79,6 +80,7 @@ impl<'a> Workload<'a> {
             mounts: mounts::read(service, index, replicas, storage),
             parameters: parameters::read(service),
             dependencies: order::dependencies(service, services),
+            indirect_dependencies: order::indirect_dependencies(service, services),
             network,
             labels,
         };
@@ -136,6 +138,15 @@ impl<'a> Workload<'a> {
         if !self.aliases.is_empty() {
             let aliases: Vec<&str> = self.aliases.iter().map(String::as_str).collect();
             labels.insert(ALIASES_LABEL.to_owned(), aliases.join(",").into());
+        }
+        // Only stand-ins need this, so no other service restarts when it changes.
+        let is_routed =
+            self.labels.keys().any(|key| key.starts_with("traefik.") || key.starts_with("HAPROXY_"));
+        if is_routed && !stops_first && !self.is_pinned() && !self.indirect_dependencies.is_empty() {
+            labels.insert(
+                api::labels::INDIRECT_DEPENDENCIES_LABEL.to_owned(),
+                self.indirect_dependencies.join(",").into(),
+            );
         }
         // Docker Compose restarts the same container, whereas Swarm creates a new one for each task.
         if !deploy::is_for_swarm(node) {

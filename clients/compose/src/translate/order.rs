@@ -144,6 +144,34 @@ pub(super) fn dependencies(service: &Service<'_>, services: &Services<'_>) -> Ve
     apps
 }
 
+/// The ids of the apps that a service requires only through one-shot services.
+pub(super) fn indirect_dependencies(service: &Service<'_>, services: &Services<'_>) -> Vec<String> {
+    let required = |service: &Service<'_>| -> Vec<&Service<'_>> {
+        let dependencies = service.node.map("depends_on");
+        let required = dependencies
+            .filter(|(_, dependency)| dependency.get("required").is_none() || dependency.flag("required"));
+        required.filter_map(|(name, _)| services.get(name)).collect()
+    };
+
+    let mut unvisited = required(service);
+    let mut seen: BTreeSet<&str> = unvisited.iter().map(|target| target.name).collect();
+    let mut apps = Vec::new();
+    while let Some(target) = unvisited.pop() {
+        if !target.is_job {
+            continue;
+        }
+        for next in required(target).into_iter().filter(|next| seen.insert(next.name)) {
+            if !next.is_job {
+                let [app, _] = ids(&service.context.stack, next.name);
+                apps.push(app);
+            }
+            unvisited.push(next);
+        }
+    }
+    apps.sort();
+    apps
+}
+
 /// The `depends_on` of a service, on apps and jobs.
 pub(super) fn needs(service: &Service<'_>, services: &Services<'_>) -> Vec<Need> {
     let mut needs = Vec::new();

@@ -300,6 +300,7 @@ fn run_that_is_newer_than_a_restored_backup_is_adopted_and_not_repeated() {
         images: Vec::new(),
         since: None,
         definition: None,
+        is_stand_in: false,
     };
     let status = scheduling::read_status(&Default::default());
     let facts = Some(facts.into());

@@ -25,7 +25,11 @@ fn gauges(leader: &LeaderHandle, view: &View, now: Moment) -> [(&'static str, f6
     let root = PathId::root();
     let waiting = view.apps.values().filter_map(|app| app.missing);
     let waiting: usize = waiting.map(|(missing, _)| missing as usize).sum();
-    let counted = || view.instances.values().filter(|instance| !instance.is_given_up());
+    let counted = || {
+        view.instances
+            .values()
+            .filter(|instance| !instance.is_given_up() && instance.record.stand_in.is_none())
+    };
     let started = counted().filter(|instance| instance.has_started()).count();
     let count_with_health = |alive| counted().filter(|i| i.is_alive() == Some(alive)).count();
     let looping = view.apps.values().filter(|app| app.keeps_failing(now)).count();

@@ -74,7 +74,9 @@ impl ApiRequest {
         };
 
         let with_pods = self.treats_pods_as_apps();
-        let listed = view.instances.iter().filter(|(_, instance)| with_pods || !instance.spec.is_pod());
+        let listed = view.instances.iter().filter(|(_, instance)| {
+            instance.record.stand_in.is_none() && (with_pods || !instance.spec.is_pod())
+        });
         let shown = listed.filter(|(_, instance)| instance.is_shown(self.now));
         let tasks = shown.filter(|(_, instance)| is_wanted(instance));
         let mut tasks: Vec<Value> = tasks.map(|(id, instance)| view.task_json(id, instance)).collect();

@@ -98,6 +98,7 @@ impl State {
                 .filter(|volume| model::replicas::is_per_replica(volume, id.app.as_str()))
                 .find_map(|volume| model::replicas::replica_of(volume)),
             loss: None,
+            stand_in: None,
             peers: Default::default(),
         };
 

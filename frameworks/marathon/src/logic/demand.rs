@@ -64,6 +64,7 @@ impl State {
 
     pub(super) fn awaits_offers(&self) -> bool {
         !(self.pending.is_empty()
+            && self.stand_ins.wanted.is_empty()
             && self.reserved_launches.is_empty()
             && self.creations.is_empty()
             && self.replicas.growing.is_empty()
@@ -83,7 +84,7 @@ impl State {
     /// roles would delay the others.
     fn roles_by_demand(&self) -> (Vec<String>, Vec<String>) {
         let apps = self.pending.keys().chain(&self.apps_on_all_agents).chain(&self.moves.awaiting_room);
-        let apps = apps.chain(self.replicas.growing.keys());
+        let apps = apps.chain(self.replicas.growing.keys()).chain(self.stand_ins.wanted.keys());
         let goals = apps.filter_map(|id| self.apps.get(id)?.record.active.as_ref());
         let mut needed: BTreeSet<&String> = goals.map(|goal| self.settings.role_of(&goal.spec)).collect();
         let reservations = self.reserved_launches.values().flat_map(|waiting| &waiting.reservations);

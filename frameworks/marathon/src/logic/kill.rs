@@ -80,7 +80,7 @@ impl State {
         let drain_delay = instance.drain_delay(default_delay);
         let delay = if needs_drain { drain_delay } else { Duration::ZERO };
         let request_timeout = drain_delay.min(stop_timeout.unwrap_or(drain_delay));
-        if !delay.is_zero() && instance.spec.is_balanced_service() {
+        if !delay.is_zero() && instance.is_balanced() {
             let agent = instance.record.agent.id.clone();
             out.push(Effect::ReportReadiness { task: id.task_id_of(None), agent, is_ready: false });
         } else if !request_timeout.is_zero() && instance.is_serving() && instance.spec.has_http_route() {
@@ -95,7 +95,9 @@ impl State {
             seconds => format!("The task is draining, and will be killed in {seconds} s"),
         };
         let notices = instance.end_service(id, &message);
-        notices.into_iter().for_each(|notice| self.publish(now, notice, out));
+        if instance.record.stand_in.is_none() {
+            notices.into_iter().for_each(|notice| self.publish(now, notice, out));
+        }
         if !delay.is_zero() {
             self.timers.insert((now + delay, Timer::Kill(id.clone())));
         }
@@ -107,7 +109,7 @@ impl State {
         let Some(instance) = self.instances.get(id).filter(|instance| instance.is_serving()) else {
             return false;
         };
-        if !instance.spec.is_balanced_service() {
+        if !instance.is_balanced() {
             return !instance.record.ports.is_empty();
         }
         let app_stays = self.desired(&id.app).is_some_and(|goal| goal.count.number() != Some(0));
@@ -163,8 +165,13 @@ impl State {
 }
 
 impl InstanceState {
+    /// Whether only tepui sends it traffic, so that a report to the master takes it out of rotation.
+    pub(super) fn is_balanced(&self) -> bool {
+        self.spec.is_balanced_service() || self.record.stand_in.is_some()
+    }
+
     /// Whether the instance runs, and its checks don't fail.
-    fn is_serving(&self) -> bool {
+    pub(super) fn is_serving(&self) -> bool {
         let may_serve = match self.health() {
             Health::Healthy => true,
             Health::Unknown => self.health_unobserved,

@@ -59,6 +59,7 @@ mod rollback;
 mod route_times;
 mod service_ports;
 pub mod spec;
+mod stand_ins;
 mod standing;
 mod state;
 mod survivors;
@@ -134,6 +135,7 @@ impl State {
             logged_orphans: Default::default(),
             last_releases: Default::default(),
             replicas: Default::default(),
+            stand_ins: Default::default(),
             moves: Default::default(),
             pulls: Default::default(),
             launch_checks: CowMap::new(),
@@ -175,6 +177,7 @@ impl State {
             Event::Subscribed(framework) => {
                 self.volumes.known = Default::default();
                 self.replicas = Default::default();
+                self.stand_ins = Default::default();
                 self.on_subscribed(now, framework, out);
             }
             Event::Volumes(update) => self.on_volumes(now, *update, out),

@@ -32,6 +32,10 @@ impl State {
             let message = format!("The task was killed because it did not run {seconds} s after its launch");
             self.dirty.insert(id.app.clone());
             self.stop(now, &id, out);
+            if instance.record.stand_in.is_some() {
+                continue;
+            }
+
             self.replicas.on_failure(&id.app, &instance.record, false);
             let end = TaskEnd {
                 task: instance.late_task(),

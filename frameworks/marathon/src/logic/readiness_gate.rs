@@ -35,7 +35,7 @@ impl InstanceState {
     /// Whether all of Marathon's checks pass; `None` while results are missing, as after an election.
     fn readiness(&self) -> Option<bool> {
         // An instance that is drained was reported as not ready, which a later status must not undo.
-        let is_drained = self.record.is_stopping() && self.spec.is_balanced_service();
+        let is_drained = self.record.is_stopping() && self.is_balanced();
         if is_drained || !self.record.awaited_ports.is_empty() {
             return Some(false);
         }

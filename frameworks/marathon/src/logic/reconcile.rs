@@ -12,7 +12,8 @@ use super::notice::NoticeKind;
 use super::plan::{Availability, InstanceView, Plan, PlanGoal, plan, update_bounds};
 use super::spec::{Count, Spec};
 use super::state::{
-    App, AppState, ConfigId, Goal, InstanceState, PendingLaunch, Phase, Rollout, State, Timer, instances_of,
+    App, AppState, ConfigId, Goal, InstanceState, PendingLaunch, Phase, Rollout, State, Timer,
+    instances_and_stand_ins, instances_of,
 };
 use super::task_ends::TaskEnd;
 use super::trial::Trial;
@@ -37,6 +38,7 @@ impl State {
         self.advance_survey(now, id, out);
 
         let Some(app) = self.apps.get(id).cloned() else {
+            self.plan_stand_ins(now, id, out);
             return self.plan_replicas(now, id, &[], &mut [], out);
         };
         let goal = app.record.active.as_ref();
@@ -87,6 +89,13 @@ impl State {
         self.queue_launches(id, goal, count, launch_count, out);
 
         self.show_plan(now, id, &app, &plan, if on_all_agents { count } else { 0 });
+        // A stop or a deletion isn't over while a stand-in runs.
+        if self.plan_stand_ins(now, id, out)
+            && count == 0
+            && let Some(app) = self.apps.get_mut(id)
+        {
+            app.converged = false;
+        }
         if !on_all_agents {
             self.apps_on_all_agents.remove(id);
         } else if self.apps_on_all_agents.insert(id.clone()) {
@@ -281,7 +290,7 @@ impl State {
         if app.specs.len() == used.len() {
             return;
         }
-        used.extend(instances_of(&self.instances, id).map(|(_, instance)| instance.record.config));
+        used.extend(instances_and_stand_ins(&self.instances, id).map(|(_, instance)| instance.record.config));
         let unused: Vec<ConfigId> =
             app.specs.keys().filter(|config| !used.contains(config)).copied().collect();
         for config in unused {
@@ -306,7 +315,8 @@ impl State {
     /// which tasks that has, and where they write.
     pub(super) fn remove_spec_if_unused(&self, id: &PathId, config: ConfigId, out: &mut Vec<Effect>) {
         let is_used = self.apps.get(id).is_some_and(|app| app.specs.contains_key(&config))
-            || instances_of(&self.instances, id).any(|(_, instance)| instance.record.config == config);
+            || instances_and_stand_ins(&self.instances, id)
+                .any(|(_, instance)| instance.record.config == config);
         if !is_used {
             out.push(Effect::Store(RecordChange::Spec(id.clone(), config, None)));
         }

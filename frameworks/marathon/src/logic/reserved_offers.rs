@@ -376,7 +376,8 @@ impl State {
         });
 
         let replica = self.next_replica(&id.app, &goal, &offer.offer.agent);
-        let allocation = Allocation { resources, ports, addresses, reservation: Some(id.uuid), replica };
+        let allocation =
+            Allocation { resources, ports, addresses, reservation: Some(id.uuid), replica, stand_in: None };
         let launch = self.launch(now, instance, &goal, &offer.offer, allocation, out);
         offer.launches.push(launch);
         self.reserved_launches.get_mut(&id.app)?.count -= 1;

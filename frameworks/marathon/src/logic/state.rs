@@ -3,6 +3,7 @@
 use api::{DeploymentId, InstanceId, PathId, Uuid, Version};
 use core::net::Ipv4Addr;
 use model::docker::PostStart;
+use model::endpoints::StandIn;
 use model::history::Author;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -37,6 +38,7 @@ use super::restarts::{EndedInstance, Restarts};
 use super::restore::DiskRoots;
 use super::roles::Quotas;
 use super::spec::{Count, SharedSpec, Spec};
+use super::stand_ins::StandIns;
 use super::survivors::Survivors;
 use super::writers::Writers;
 
@@ -297,6 +299,9 @@ pub struct Instance {
     /// Set while its agent is lost. A stored one may be outdated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub loss: Option<Loss>,
+    /// Set if it only serves while the host of another instance is dead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stand_in: Option<StandIn>,
     /// The other apps that have run beside it on the same data, each with one of its configs. Written with a delay.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub peers: BTreeMap<PathId, ConfigId>,
@@ -465,8 +470,15 @@ impl PendingLaunch {
     }
 }
 
-/// All instances of an app, also those that are [given up](super::losses).
+/// All instances of an app, also those that are [given up](super::losses), but without [stand-ins](super::stand_ins).
 pub(super) fn instances_of<'a>(
+    instances: &'a CowMap<InstanceId, InstanceState>,
+    app: &PathId,
+) -> impl Iterator<Item = (&'a InstanceId, &'a Arc<InstanceState>)> + use<'a> {
+    instances_and_stand_ins(instances, app).filter(|(_, instance)| instance.record.stand_in.is_none())
+}
+
+pub(super) fn instances_and_stand_ins<'a>(
     instances: &'a CowMap<InstanceId, InstanceState>,
     app: &PathId,
 ) -> impl Iterator<Item = (&'a InstanceId, &'a Arc<InstanceState>)> + use<'a> {
@@ -517,6 +529,7 @@ pub struct State {
     /// The resources that were released recently, and when.
     pub(super) last_releases: BTreeMap<ReservationId, (Instant, Resources)>,
     pub(super) replicas: Replicas,
+    pub(super) stand_ins: StandIns,
     pub(super) moves: Moves,
     pub(super) pulls: Pulls,
     pub(super) launch_checks: LaunchChecks,

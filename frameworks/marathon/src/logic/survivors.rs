@@ -254,10 +254,11 @@ impl State {
 
         for (task, survivor) in tasks.iter() {
             let Some(id) = InstanceId::of_task(task.as_str()) else { continue };
-            // A survivor that can't be adopted is killed only once its app has been deployed again.
-            if self.instances.contains(&id) || self.adopt(now, &id, survivor, out).is_some() {
+            let is_stand_in = survivor.facts.as_ref().is_some_and(|facts| facts.is_stand_in);
+            // Another survivor that can't be adopted is killed only once its app has been deployed again.
+            if self.instances.contains(&id) || !is_stand_in && self.adopt(now, &id, survivor, out).is_some() {
                 self.survivors.remove(app, task, out);
-            } else if is_replaced && survivor.facts.is_some() {
+            } else if is_stand_in || is_replaced && survivor.facts.is_some() {
                 out.push(Effect::kill(task.clone(), Some(survivor.agent.clone())));
             }
         }

@@ -39,6 +39,7 @@ impl State {
         // `is_final` means that the restart policy doesn't launch the instance again.
         let is_final = (have_all_ended || status.state != TaskState::Finished)
             && !status.is_interrupted
+            && instance.record.stand_in.is_none()
             && self.record_exit(now, id, &instance, status, out);
 
         if have_all_ended {
@@ -58,6 +59,10 @@ impl State {
                 instance.save(id, out);
             }
             return;
+        }
+
+        if instance.record.stand_in.is_some() {
+            return self.on_stand_in_end(now, id, &instance);
         }
 
         // The agent killed the task because its health check failed.

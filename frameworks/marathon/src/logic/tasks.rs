@@ -308,6 +308,8 @@ impl State {
             instance.networks.clone_from(&status.networks);
             is_news |= !instance.spec.is_on_host_network();
         }
+        // Outside load balancers would send a stand-in all requests.
+        is_news &= instance.record.stand_in.is_none();
         let notice = is_news.then(|| instance.changed(id, task, status.message.clone(), is_changed));
 
         let has_just_started = update_phase(instance, now, id, status.state, out);

@@ -191,7 +191,9 @@ fn network_info(launch: &Launch, network: &Network) -> v1::NetworkInfo {
     // The address label is dropped, since it has the address of the app's first instance.
     let kept_labels = network.labels.iter().filter(|(key, _)| is_bridge || *key != IP_ADDRESS);
     let mut usual_address = None;
-    if let (Some(addresses), Some(replica)) = (network.replica_addresses(), launch.instance.replica) {
+    if let (Some(addresses), Some(replica)) = (network.replica_addresses(), launch.instance.replica)
+        && !launch.is_address_lost
+    {
         usual_address =
             addresses.of_replica(replica).map(|address| (USUAL_ADDRESS.to_owned(), address.to_string()));
     }

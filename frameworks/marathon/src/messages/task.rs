@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::labels::DEFINITION_LABEL;
-use model::endpoints::READINESS_GATE;
+use model::endpoints::{READINESS_GATE, STAND_IN_LABEL};
 use model::services::{ONE_HOST_LABEL, SOLE_INSTANCE_LABEL};
 use routing::claims::{ADDED_LABEL, CREATED_LABEL};
 use scheduling::container::split_parameters;
@@ -82,8 +82,9 @@ fn app_labels(launch: &Launch) -> Vec<(String, String)> {
     if !launch.has_peers && launch.spec.labels.contains_key(ONE_HOST_LABEL) {
         labels.push((SOLE_INSTANCE_LABEL.to_owned(), "true".to_owned()));
     }
-    // Nothing would ever open a gate that the definition sets.
-    labels.retain(|(key, _)| key != READINESS_GATE);
+    // Nothing would ever open a gate that the definition sets, or stop such a stand-in.
+    labels.retain(|(key, _)| key != READINESS_GATE && key != STAND_IN_LABEL);
+    labels.extend(launch.instance.stand_in.map(|kind| (STAND_IN_LABEL.to_owned(), kind.as_str().to_owned())));
     if launch.instance.has_readiness_gate(&launch.spec) {
         labels.push((READINESS_GATE.to_owned(), "true".to_owned()));
     }

@@ -47,6 +47,7 @@ mod samples;
 mod scheduler;
 mod secrets;
 mod service;
+mod stand_ins;
 mod survivors;
 mod tasks;
 mod teams;

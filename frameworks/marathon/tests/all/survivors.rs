@@ -55,6 +55,7 @@ pub fn announce(scheduler: &mut Scheduler, launch: &Launch) -> Vec<Effect> {
             .flat_map(|list| list.labels)
             .find(|label| label.key == api::labels::DEFINITION_LABEL)
             .and_then(|label| label.value),
+        is_stand_in: launch.instance.stand_in.is_some(),
     };
     let agent = Some(facts.agent.id.clone());
     let status =

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 pub use apps::*;
 pub use jobs::*;
-pub use progress::{AppProgress, StackStatus};
+pub use progress::{AppProgress, StackStatus, StandIn};
 
 /// Declares response types with public fields. The server may be another release of tepui, Mesos, Marathon or Chronos, so unknown
 /// keys are ignored, and a key that is missing, null or of another type gets its default value.

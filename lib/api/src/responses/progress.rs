@@ -42,6 +42,32 @@ pub struct AppProgress {
     /// The instances whose `post_start` hooks still run or have failed, by id.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub post_start: BTreeMap<String, PostStart>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stand_ins: Vec<StandIn>,
+}
+
+/// An extra instance that serves while the host of another is dead.
+#[derive(Clone, Debug, Default, Hash, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct StandIn {
+    pub id: String,
+    pub host: String,
+    pub is_serving: bool,
+    /// Whether it gets other requests than GET and HEAD.
+    pub takes_writes: bool,
+}
+
+impl StandIn {
+    /// What it does, as the predicate of a sentence.
+    pub fn describe(&self) -> &'static str {
+        if !self.is_serving {
+            "is starting"
+        } else if self.takes_writes {
+            "serves for a dead host"
+        } else {
+            "serves GET and HEAD for a dead host"
+        }
+    }
 }
 
 /// `/overview/stack`. Marathon writes each app as JSON, of which an [`App`] is a part.

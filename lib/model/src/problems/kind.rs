@@ -90,6 +90,7 @@ kinds! {
     HostOomKill = "host_oom_kill",
     HostPathShared = "host_path_shared",
     HostPathUnprotected = "host_path_unprotected",
+    HostUnstable = "host_unstable",
     ImageBackupFailed = "image_backup_failed",
     ImageDiskLow = "image_disk_low",
     ImageGcFailed = "image_gc_failed",

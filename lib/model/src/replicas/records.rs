@@ -163,6 +163,9 @@ pub struct ReplicaUpdate {
     pub changed: Vec<ReplicaState>,
     /// Replicas that no longer have a record.
     pub removed: Vec<ReplicaKey>,
+    /// All agents whose hosts count as dead at present, although they aren't unreachable yet.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub dead_hosts: BTreeSet<AgentId>,
 }
 
 impl ReplicaUpdate {

@@ -233,10 +233,17 @@ fn publish(state: &mut State) {
             ids.chunks(MAX_PER_MESSAGE).for_each(|part| send_update(state, framework, part));
         }
     }
+
+    if take(&mut state.dead_hosts.is_unpublished) {
+        let watching = state.frameworks.keys().filter(|framework| is_watching(state, framework));
+        for framework in Vec::from_iter(watching.cloned()) {
+            send_update(state, &framework, &[]);
+        }
+    }
 }
 
 fn send_update(state: &mut State, framework: &FrameworkId, ids: &[ReplicaId]) {
-    let mut update = ReplicaUpdate::default();
+    let mut update = ReplicaUpdate { dead_hosts: state.dead_hosts.dead.clone(), ..ReplicaUpdate::default() };
     for id in ids {
         match state.replicas.get(id) {
             Some(replica) => update.changed.push(replica.clone()),

@@ -3,7 +3,7 @@
 use core::net::{IpAddr, Ipv4Addr};
 
 use model::Resources;
-use model::endpoints::{Endpoint, EndpointStatus};
+use model::endpoints::{Endpoint, EndpointStatus, StandIn};
 use model::networks::{WantedInterface, wanted};
 use model::replicas::{Replica, Slot};
 use model::services::{
@@ -42,7 +42,7 @@ fn verified_stack<'a>(labels: Option<&'a v1::Labels>, path: &str) -> Option<&'a 
 pub(super) fn of_task(state: &State, key: &TaskKey) -> Option<link::ServiceInstance> {
     let task = state.tasks.find(key)?;
     let framework = state.frameworks.get(&key.framework)?;
-    let Endpoint { status, host, is_assumed } = task.endpoint(&state.agents, state.agents.unreachable());
+    let Endpoint { status, host, is_assumed, .. } = task.endpoint(&state.agents, state.agents.unreachable());
     if status == EndpointStatus::Down && (task.latest_state.is_terminal() || task.unreachable_since.is_some())
     {
         return None;
@@ -51,6 +51,8 @@ pub(super) fn of_task(state: &State, key: &TaskKey) -> Option<link::ServiceInsta
     // Without a gate, a scheduler withholds a task only to drain it.
     let is_drained = task.is_withheld && !has_readiness_gate(&task.info);
     let status = if is_drained { status.max(EndpointStatus::Draining) } else { status };
+    // Agents fall back to instances that aren't ready, and can't tell reads from writes.
+    let status = if task.stand_in() == Some(StandIn::Reads) { EndpointStatus::Down } else { status };
 
     let labels = task.info.labels.as_ref();
     let path = task.object(&framework.info).path.to_string();

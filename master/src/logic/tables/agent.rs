@@ -73,6 +73,8 @@ pub struct Agent {
     pub silent_since: Option<Timestamp>,
     /// Whether the agent is silent or has been disconnected for some seconds. Its tasks are then only a fallback.
     pub is_cut_off: bool,
+    /// Whether its host answers no handshake. That makes its tasks a fallback, too.
+    pub is_host_dead: bool,
     /// The reported reason why the agent can't run new tasks, if any.
     pub reported_problem: Option<AgentProblem>,
     /// Since when `--whitelist` lacks its host.

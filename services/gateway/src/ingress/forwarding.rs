@@ -26,6 +26,8 @@ pub(super) struct Visit<'a> {
     pub(super) connection: &'a ConnectionHandle,
     pub(super) client: &'a ClientInfo,
     pub(super) target: Target,
+    /// Whether a stand-in for reads may answer.
+    pub(super) is_read: bool,
     /// The instances that its cookies name, if the route is sticky.
     pub(super) sticky_cookies: Vec<String>,
     /// Set for a public client of a default route. The apps of other routes see the gateway's address.
@@ -54,8 +56,9 @@ impl Handler {
     ) -> Result<Response<Body>, Unsent> {
         let pinned = self.proxy.pinned(visit.connection, visit.client);
         let pinned = pinned.into_iter().filter_map(|address| route.instances.cookie_at(address));
-        let instances =
-            route.instances.choose_open(pinned.chain(visit.sticky_cookies.iter().map(String::as_str)));
+        let instances = route
+            .instances
+            .choose_open(pinned.chain(visit.sticky_cookies.iter().map(String::as_str)), visit.is_read);
         let upstreams: Vec<Upstream> =
             instances.iter().map(|instance| upstream(route, instance, visit)).collect();
 
@@ -69,7 +72,9 @@ impl Handler {
 
         edit_headers(response.headers_mut(), &route.options.response_headers);
         cookies::protect_sessions(response.headers_mut());
-        if response.extensions().get::<FailureCause>().is_none() {
+        // The outage goes on for the requests that a stand-in doesn't take.
+        let is_stand_in = instances.get(used).is_some_and(|instance| instance.is_read_only);
+        if !is_stand_in && response.extensions().get::<FailureCause>().is_none() {
             route.outage.end();
             if route.options.is_sticky
                 && let Some(instance) = instances.get(used)
@@ -88,7 +93,7 @@ impl Handler {
         }
 
         let has_other = self.find_successor(route, visit).is_some_and(|current| {
-            let others = current.instances.choose_open(std::iter::empty());
+            let others = current.instances.choose_open(std::iter::empty(), visit.is_read);
             others.iter().any(|other| other.task != instance.task && !other.load.is_host_lost())
         });
         if has_other { Standing::Replaceable } else { Standing::Needed }
@@ -149,7 +154,7 @@ impl Handler {
             recording.route = Some(route.clone());
 
             let mut probes = FuturesUnordered::new();
-            for instance in route.instances.choose_open(std::iter::empty()) {
+            for instance in route.instances.choose_open(std::iter::empty(), visit.is_read) {
                 probes.push(instance.probe.wait_until_open(
                     &self.proxy,
                     upstream(&route, instance, visit),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use http::header::{CONNECTION, HOST, HeaderName, HeaderValue, RETRY_AFTER};
+use http::header::{CONNECTION, HOST, HeaderName, HeaderValue, RETRY_AFTER, UPGRADE};
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, Version};
 use plain_text::without_port;
 use security::cookies;
@@ -174,7 +174,10 @@ impl Handler {
 
         let sticky_cookies =
             if options.is_sticky { sticky::instances(&route.app, request.headers()) } else { Vec::new() };
-        let visit = Visit { connection, client: &client, target, sticky_cookies, public_address };
+        // A WebSocket begins with a GET, but may write.
+        let is_read = matches!(*request.method(), Method::GET | Method::HEAD)
+            && !request.headers().contains_key(UPGRADE);
+        let visit = Visit { connection, client: &client, target, is_read, sticky_cookies, public_address };
         let response = match self.send(route, Unsent::New(request), &visit, &mut recording.instance).await {
             Ok(response) => response,
             // Boxed, since few requests get here.

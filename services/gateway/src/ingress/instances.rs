@@ -26,11 +26,18 @@ pub(super) struct Instance {
     pub(super) load: Arc<UpstreamLoad>,
     pub(super) failures: InstanceFailures,
     pub(super) probe: PortProbe,
+    /// Whether it is a stand-in that takes only GET and HEAD.
+    pub(super) is_read_only: bool,
     /// Whether it runs on the gateway's host.
     is_local: OnceLock<bool>,
 }
 
 impl Instance {
+    #[must_use]
+    pub(super) fn with_read_only(self, is_read_only: bool) -> Instance {
+        Instance { is_read_only, ..self }
+    }
+
     pub(super) fn new(task: &TaskKey, address: SocketAddr, outages: Arc<AppOutages>) -> Instance {
         let id = format!("{} {} {address}", task.0.as_str(), task.1.as_str());
         let hash = ring::digest::digest(&ring::digest::SHA256, id.as_bytes());
@@ -43,6 +50,7 @@ impl Instance {
             load: Arc::default(),
             failures: InstanceFailures::default(),
             probe: PortProbe::default(),
+            is_read_only: false,
             is_local: OnceLock::new(),
         }
     }
@@ -86,16 +94,22 @@ impl Instances {
 
     /// Picks the instances for a TCP connection, which can't wait for a successor.
     pub(super) fn choose<'c>(&self, cookies: impl Iterator<Item = &'c str>) -> Vec<&Arc<Instance>> {
-        self.choose_among(cookies, |_| true)
+        self.choose_among(cookies, |instance| !instance.is_read_only)
     }
 
     /// Picks the instances for a request.
-    pub(super) fn choose_open<'c>(&self, cookies: impl Iterator<Item = &'c str>) -> Vec<&Arc<Instance>> {
-        self.choose_among(cookies, |instance| !instance.load.is_closed())
+    pub(super) fn choose_open<'c>(
+        &self,
+        cookies: impl Iterator<Item = &'c str>,
+        is_read: bool,
+    ) -> Vec<&Arc<Instance>> {
+        self.choose_among(cookies, |instance| {
+            !instance.load.is_closed() && (is_read || !instance.is_read_only)
+        })
     }
 
-    /// The usable instances in the order in which to try them: the one in a sticky cookie, then by fewest open requests, and
-    /// those with a recent connection failure last.
+    /// The usable instances in the order in which to try them: the one in a sticky cookie, then stand-ins for reads, then by
+    /// fewest open requests, and those with a recent connection failure last.
     fn choose_among<'c>(
         &self,
         mut cookies: impl Iterator<Item = &'c str>,
@@ -114,7 +128,9 @@ impl Instances {
         while chosen.len() < count {
             let is_new = |instance: &Arc<Instance>| !chosen.iter().any(|other| Arc::ptr_eq(other, instance));
             let candidates = tail.iter().chain(head).filter(|other| is_usable(other) && is_new(other));
-            let best = candidates.min_by_key(|other| (other.load.has_failed(), other.load.open_requests()));
+            let best = candidates.min_by_key(|other| {
+                (other.load.has_failed(), !other.is_read_only, other.load.open_requests())
+            });
             let Some(best) = best else { break };
             chosen.push(best);
         }

@@ -21,6 +21,8 @@ mod fair_queue;
 mod flags;
 mod forwarding;
 mod handler;
+#[cfg(test)]
+mod handover_tests;
 mod instances;
 mod load;
 mod login;

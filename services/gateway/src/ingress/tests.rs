@@ -115,9 +115,13 @@ impl Cluster {
 
     /// Adds a task, and waits until its route has this number of instances.
     pub(super) async fn add(&mut self, id: &str, app: &App, labels: &[(&str, &str)], instances: usize) {
+        self.step(Event::TaskAdded(("F".into(), id.into()), Cluster::task(app, labels)), instances).await;
+    }
+
+    pub(super) fn task(app: &App, labels: &[(&str, &str)]) -> Task {
         let port = DiscoveryPort { number: app.port, is_on_host: true, ..DiscoveryPort::default() };
         let labels = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
-        let task = Task {
+        Task {
             name: "web".to_owned(),
             agent: "A".into(),
             published: None,
@@ -129,8 +133,7 @@ impl Cluster {
             discovery: Some(Discovery { name: "web".to_owned(), ports: vec![port] }),
             addresses: TaskAddresses::default(),
             labels: labels.chain([("HAPROXY_GROUP".to_owned(), "external".to_owned())]).collect(),
-        };
-        self.step(Event::TaskAdded(("F".into(), id.into()), task), instances).await;
+        }
     }
 
     pub(super) async fn step(&mut self, event: Event, instances: usize) {
@@ -143,7 +146,7 @@ impl Cluster {
         self.ingress.metrics.routes.wait_for(has_all).await.unwrap();
     }
 
-    async fn get(&self, host: &str, path: &str) -> String {
+    pub(super) async fn get(&self, host: &str, path: &str) -> String {
         let stream = TcpStream::connect(self.ingress.addresses()[0].unwrap()).await.unwrap();
         get(stream, host, path).await
     }

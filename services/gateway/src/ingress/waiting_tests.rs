@@ -24,32 +24,32 @@ use crate::test_servers::{read_until, refusing_address};
 type Labels<'a> = &'a [(&'a str, &'a str)];
 
 /// Longer than any test, so that only an event ends a wait.
-const ENDLESS: Duration = Duration::from_secs(3600);
+pub(super) const ENDLESS: Duration = Duration::from_secs(3600);
 const HTTP2_APP: Labels<'static> = &[
     ("traefik.http.routers.shop.rule", "Host(`shop.example`)"),
     ("traefik.http.services.shop.loadbalancer.server.scheme", "h2c"),
 ];
 
 /// An ingress with one app.
-struct Site {
-    cluster: Cluster,
+pub(super) struct Site {
+    pub(super) cluster: Cluster,
 }
 
 impl Site {
     /// Returns the socket of the app's instance, which doesn't listen yet.
-    async fn start(wait: Duration, labels: Labels<'_>) -> (Site, TcpSocket) {
+    pub(super) async fn start(wait: Duration, labels: Labels<'_>) -> (Site, TcpSocket) {
         let mut site = Site { cluster: Cluster::start_with(|settings| settings.wait = wait) };
         let socket = site.add_instance("1", labels).await;
         (site, socket)
     }
 
-    async fn add_instance(&mut self, id: &str, labels: Labels<'_>) -> TcpSocket {
+    pub(super) async fn add_instance(&mut self, id: &str, labels: Labels<'_>) -> TcpSocket {
         let (socket, address) = refusing_address();
         self.cluster.add(id, &App::at(address), labels, 1).await;
         socket
     }
 
-    async fn kill_first_instance(&mut self) {
+    pub(super) async fn kill_first_instance(&mut self) {
         let task = ("F".into(), "1".into());
         let event = Event::TaskUpdated { task, state: TaskState::Killed, addresses: None, is_healthy: None };
         self.cluster.step(event, 0).await;
@@ -60,7 +60,7 @@ impl Site {
     }
 
     /// Sends a method and path, and the text after the `Host` header.
-    async fn send(&self, start: &str, rest: &str) -> TcpStream {
+    pub(super) async fn send(&self, start: &str, rest: &str) -> TcpStream {
         let mut client = TcpStream::connect(self.address()).await.unwrap();
         let request = format!("{start} HTTP/1.1\r\nHost: shop.example\r\n{rest}");
         client.write_all(request.as_bytes()).await.unwrap();
@@ -74,11 +74,11 @@ impl Site {
         sender
     }
 
-    fn totals(&self) -> AppTotals {
+    pub(super) fn totals(&self) -> AppTotals {
         self.cluster.ingress.metrics.outcomes.totals().remove(0)
     }
 
-    async fn until_waiting(&self, count: usize) {
+    pub(super) async fn until_waiting(&self, count: usize) {
         let reached = async {
             while self.totals().waiting != count as u64 {
                 sleep(Duration::from_millis(5)).await;
@@ -102,7 +102,7 @@ async fn post_http2(sender: &SendRequest<Bytes>, path: &str, length: Option<u64>
 }
 
 /// Opens the port of an instance that speaks both protocols. Returns the path and body of each of its requests.
-fn open(socket: TcpSocket) -> UnboundedReceiver<String> {
+pub(super) fn open(socket: TcpSocket) -> UnboundedReceiver<String> {
     let (sender, requests) = unbounded_channel();
     let answer = move |request: Request<RequestBody>, _| {
         let sender = sender.clone();
@@ -118,14 +118,14 @@ fn open(socket: TcpSocket) -> UnboundedReceiver<String> {
     requests
 }
 
-fn received(requests: &mut UnboundedReceiver<String>) -> Vec<String> {
+pub(super) fn received(requests: &mut UnboundedReceiver<String>) -> Vec<String> {
     let mut all = Vec::from_iter(std::iter::from_fn(|| requests.try_recv().ok()));
     all.sort();
     all
 }
 
 /// The next connection that isn't an empty probe, and the head of its request.
-async fn accept(app: &TcpListener) -> (TcpStream, String) {
+pub(super) async fn accept(app: &TcpListener) -> (TcpStream, String) {
     loop {
         let (mut stream, _) = app.accept().await.unwrap();
         if stream.peek(&mut [0]).await.is_ok_and(|length| length > 0) {
@@ -135,7 +135,7 @@ async fn accept(app: &TcpListener) -> (TcpStream, String) {
     }
 }
 
-async fn status(client: &mut TcpStream) -> String {
+pub(super) async fn status(client: &mut TcpStream) -> String {
     let response = timeout(testkit::timeout_secs(30), read_until(client, "\r\n\r\n")).await.unwrap();
     response.split(' ').nth(1).unwrap().to_owned()
 }
@@ -190,15 +190,24 @@ async fn a_websocket_waits_for_the_port_and_its_slow_response_delays_nobody() {
 }
 
 #[tokio::test]
-async fn a_request_that_may_have_crashed_the_app_does_not_wait() {
-    for method in ["GET /", "POST /"] {
-        let (site, socket) = Site::start(ENDLESS, &[SHOP]).await;
-        let app = socket.listen(16).unwrap();
+async fn of_the_requests_that_a_crash_breaks_only_a_get_is_repeated_and_only_once() {
+    for (method, crashes) in [("POST /", 1), ("GET /", 2)] {
+        let (mut site, mut socket) = Site::start(ENDLESS, &[SHOP]).await;
         let mut client = site.send(method, "\r\n").await;
 
-        let connection = accept(&app).await;
-        drop(app);
-        drop(connection);
+        for crash in 1..=crashes {
+            let app = socket.listen(16).unwrap();
+            let connection = accept(&app).await;
+            drop(app);
+            drop(connection);
+            if crash == crashes {
+                break;
+            }
+
+            site.until_waiting(1).await;
+            site.kill_first_instance().await;
+            socket = site.add_instance("2", &[SHOP]).await;
+        }
 
         assert_eq!(status(&mut client).await, "502", "{method}");
     }

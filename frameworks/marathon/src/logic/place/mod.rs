@@ -2,6 +2,7 @@
 
 mod matcher;
 mod returns;
+mod stand_ins;
 
 use api::{InstanceId, PathId, Uuid, Version};
 use core::net::Ipv4Addr;
@@ -10,6 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::endpoints::StandIn;
 use model::replicas::is_per_replica;
 use model::resources::{Amount, Ranges};
 use model::{Milli, Moment, Resource, Resources};
@@ -27,7 +29,7 @@ use super::records::RecordChange;
 use super::reserved_offers::{Reserved, pick_disks};
 use super::spec::{Environment, plain_variables};
 use super::spec::{PodContainer, Spec};
-use super::state::{Goal, Instance, InstanceState, LastOffer, PendingLaunch, Settings, State};
+use super::state::{Goal, Instance, InstanceState, LastOffer, PendingLaunch, Settings, State, instances_of};
 use super::{Effect, Launch};
 use matcher::Matcher;
 
@@ -136,6 +138,7 @@ pub(super) struct Allocation {
     pub addresses: BTreeMap<String, Ipv4Addr>,
     pub reservation: Option<Uuid>,
     pub replica: Option<u32>,
+    pub stand_in: Option<StandIn>,
 }
 
 /// Picks the resources of an instance with these ports, without its volumes.
@@ -322,6 +325,7 @@ impl State {
             pending.retain(|_, launch| launch.count > 0);
         }
         self.pending = pending;
+        self.place_stand_ins(now, &mut round, out);
         self.answer_offers(now, round.candidates, out);
     }
 
@@ -465,7 +469,8 @@ impl State {
 
         let replica = self.next_replica(id, goal, &candidate.offer.agent);
         let instance = self.new_instance_id(id, replica);
-        let allocation = Allocation { resources, ports, addresses, reservation: None, replica };
+        let allocation =
+            Allocation { resources, ports, addresses, reservation: None, replica, stand_in: None };
         let launch = self.launch(now, instance, goal, &candidate.offer, allocation, out);
         candidate.launches.push(launch);
         Some(())
@@ -532,8 +537,11 @@ impl State {
         let app = &id.app;
         let spec = goal.spec.clone();
         let in_deployment = self.deployment_of(app).is_some() || self.moves.apps.contains(app);
-        let Allocation { resources, ports, addresses, reservation, replica } = allocation;
-        let awaited_ports = self.ports_to_await(app, &spec, &ports);
+        let Allocation { resources, ports, addresses, reservation, replica, stand_in } = allocation;
+        let awaited_ports =
+            if stand_in.is_some() { Vec::new() } else { self.ports_to_await(app, &spec, &ports) };
+        let is_address_lost = instances_of(&self.instances, app)
+            .any(|(_, other)| other.is_given_up() && other.record.replica == replica);
         let record = Instance {
             config: goal.config,
             agent: offer.agent.clone(),
@@ -554,6 +562,7 @@ impl State {
             replica,
             reservation,
             loss: None,
+            stand_in,
             peers: Default::default(),
         };
 
@@ -581,6 +590,7 @@ impl State {
             spec,
             resources,
             enforces_role,
+            is_address_lost,
             has_peers: goal.count.number() != Some(1),
             first_version,
             first_config,

@@ -106,7 +106,14 @@ impl State {
         let mut offered = resources.clone();
         offered.subtract_up_to(held);
         candidate.take(&offered)?;
-        Some(Allocation { resources, ports, addresses, reservation: None, replica: vacancy.number() })
+        Some(Allocation {
+            resources,
+            ports,
+            addresses,
+            reservation: None,
+            replica: vacancy.number(),
+            stand_in: None,
+        })
     }
 
     /// Counts the replicas that wait for their own agents as if they ran there. Returns their number.

@@ -120,7 +120,7 @@ impl Spec {
 impl Goal {
     /// The replica that a new instance runs, if the master is to record it.
     pub(super) fn recorded_replica(&self, app: &PathId, instance: &Instance) -> Option<Replica> {
-        self.spec.is_recorded().then(|| Replica {
+        (self.spec.is_recorded() && instance.stand_in.is_none()).then(|| Replica {
             key: ReplicaKey { app: app.to_string(), slot: instance.slot() },
             definition: self.root_token(),
         })
@@ -209,6 +209,7 @@ impl State {
             self.dirty.extend(self.apps.keys().cloned());
         }
 
+        self.set_dead_hosts(update.dead_hosts);
         for key in update.removed {
             let app = PathId::new(&key.app);
             if let Some(old) = self.replicas.remove(&app, &key) {

@@ -10,6 +10,7 @@ use api::labels::INSTANCES_LABEL;
 use api::labels::READY_DELAY_LABEL;
 use api::labels::RESTART_LABEL;
 use api::labels::RESTART_WINDOW_LABEL;
+use api::labels::STAND_IN_OPTION;
 use api::labels::UPDATE_ORDER_LABEL;
 use api::labels::UPDATE_PARALLELISM_LABEL;
 use model::endpoints::PORT_VARIABLES_LABEL;
@@ -20,7 +21,7 @@ const PREFIX: &str = "TEPUI_";
 const DRAIN_DELAY: &str = "TEPUI_DRAIN_DELAY";
 const ON_FAILURE: &str = "TEPUI_DEPLOYMENT_ON_FAILURE";
 const PULL_FIRST: &str = "TEPUI_PULL_FIRST";
-const NAMES: [&str; 14] = [
+const NAMES: [&str; 15] = [
     INSTANCES_LABEL,
     DRAIN_DELAY,
     READY_DELAY_LABEL,
@@ -35,6 +36,7 @@ const NAMES: [&str; 14] = [
     HEALTH_RETRIES_LABEL,
     UPDATE_PARALLELISM_LABEL,
     UPDATE_ORDER_LABEL,
+    STAND_IN_OPTION,
 ];
 
 /// The longest time between the notice to load balancers and the KILL.
@@ -69,6 +71,8 @@ pub struct Options {
     pub pull_first: Option<bool>,
     /// Whether all instances of a version run one digest; by default they do.
     pub pin_images: Option<bool>,
+    /// Whether it gets stand-ins while its hosts are dead; by default a stateless site does.
+    pub stand_in: Option<bool>,
 }
 
 /// Which instances are launched again after they exit. By default all are.
@@ -106,6 +110,7 @@ impl Options {
                 }
                 ON_FAILURE => on_failure(value).map(|action| options.on_failure = action),
                 PIN_LABEL => boolean(value).map(|is_on| options.pin_images = Some(is_on)),
+                STAND_IN_OPTION => boolean(value).map(|is_on| options.stand_in = Some(is_on)),
                 PULL_FIRST => boolean(value).map(|is_on| options.pull_first = Some(is_on)),
                 RESTART_LABEL => restart(value).map(|policy| options.restart = policy),
                 RESTART_WINDOW_LABEL => {

@@ -8,6 +8,7 @@ use model::docker::{NetworkOwner, Parameters};
 use model::mount_targets::{Mount, is_system_path};
 use model::named_volumes::NamedVolume;
 use model::volumes::named_among;
+use security::access::TIME_ZONE_FILES;
 use wire::v1;
 
 use super::{ContainerType, Parameter, PodContainer, Spec, VolumeMount};
@@ -61,15 +62,32 @@ impl Spec {
         container.volume_mounts.iter().filter_map(to_wire).collect()
     }
 
-    pub(super) fn find_written_data(&self) -> WrittenData {
+    /// All volumes of its tasks, including those in parameters.
+    fn all_volumes(&self) -> Vec<v1::Volume> {
         let mut parameters = Parameters::default();
         for (key, value) in self.parameters() {
             // The agent refuses a task with an invalid parameter.
             let _ = parameters.add(key, value);
         }
 
-        let mut writable = parameters.run.volumes;
-        writable.extend(self.tasks().flat_map(|container| self.task_volumes(container)));
+        let mut volumes = parameters.run.volumes;
+        volumes.extend(self.tasks().flat_map(|container| self.task_volumes(container)));
+        volumes
+    }
+
+    /// Whether it mounts anything that another host would lack or have different, apart from the time zone.
+    pub(in crate::logic) fn has_host_data(&self) -> bool {
+        let volumes = self.all_volumes();
+        let is_time_zone = |path: &PathBuf| TIME_ZONE_FILES.iter().any(|file| path.as_os_str() == *file);
+
+        self.is_resident()
+            || self.external_volumes().next().is_some()
+            || !named_among(&volumes).is_empty()
+            || !host_paths(&mounts_of(volumes)).all(is_time_zone)
+    }
+
+    pub(super) fn find_written_data(&self) -> WrittenData {
+        let mut writable = self.all_volumes();
         writable.retain(|volume| volume.mode() == v1::volume::Mode::Rw);
 
         let volumes = named_among(&writable);

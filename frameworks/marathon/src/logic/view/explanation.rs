@@ -127,6 +127,10 @@ impl View {
 
         let is_delayed = counts.tasks_unhealthy == 0 && waiting > 0 && !delay.is_zero();
         let explained = if is_delayed { explained } else { with_restarts(explained, now, id, app) };
+        let stand_ins = self.progress_of_stand_ins(id);
+        let explained = stand_ins.iter().fold(explained, |explained, stand_in| {
+            explained.with_remedy(format!("A stand-in on {} {}.", stand_in.host, stand_in.describe()))
+        });
         if !with_offers {
             return (explained, gist);
         }

@@ -60,12 +60,23 @@ impl View {
                     Some((id.task_id().as_str().to_owned(), instance.post_start.clone()?))
                 })
                 .collect(),
+            stand_ins: self.progress_of_stand_ins(id),
             has_exited: !is_held && app.restarts.has_exited,
             finished: exits.finished().into(),
             failed: exits.failed() as u64,
             exit_message: last.map(|ended| ended.message.clone()).unwrap_or_default(),
             watch_millis: u64::try_from(watched_until.since(now).as_millis()).unwrap_or(u64::MAX),
         })
+    }
+
+    pub(super) fn progress_of_stand_ins(&self, id: &PathId) -> Vec<api::responses::StandIn> {
+        let stand_ins = self.stand_ins_of(id).map(|(id, instance)| api::responses::StandIn {
+            id: id.task_id().as_str().to_owned(),
+            host: instance.record.agent.host.clone(),
+            is_serving: instance.is_serving(),
+            takes_writes: instance.record.stand_in == Some(model::endpoints::StandIn::All),
+        });
+        stand_ins.collect()
     }
 }
 

@@ -117,7 +117,11 @@ impl Fixture {
     }
 
     fn publish(&mut self, removed: Vec<ReplicaKey>) {
-        let update = ReplicaUpdate { changed: self.records.values().cloned().collect(), removed };
+        let update = ReplicaUpdate {
+            changed: self.records.values().cloned().collect(),
+            removed,
+            ..Default::default()
+        };
         let effects = self.scheduler.step(Event::Replicas(update.into()));
         self.answer(&effects);
     }

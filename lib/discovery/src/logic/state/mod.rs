@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::endpoints::EndpointStatus;
+use model::endpoints::{EndpointStatus, STAND_IN_LABEL};
 use model::{AgentId, FrameworkId, Instant, TaskState};
 
 use super::directory::Directory;
@@ -242,6 +242,10 @@ impl State {
 
     fn add_task(&mut self, key: TaskKey, mut task: Task) {
         self.correct_assumed_status(&key, &mut task);
+        // A stand-in shows that the hosts of its app are dead, so the grace would only cost requests.
+        if task.labels.contains_key(STAND_IN_LABEL) {
+            self.demote_unreported_tasks(|other| other.name == task.name);
+        }
         // The present leader has reported the task, so it no longer expires with those of the former one.
         if let Some(kept) = self.kept.get_mut(&task.agent) {
             kept.tasks.remove(&key);
@@ -297,12 +301,13 @@ impl State {
         }
     }
 
-    /// Treats the agents that have not reregistered as silent.
-    fn demote_unreported_tasks(&mut self) {
+    /// Treats some tasks of the agents that have not reregistered as silent.
+    fn demote_unreported_tasks(&mut self, is_selected: impl Fn(&Task) -> bool) {
         let missing = self.kept.iter().filter(|(_, kept)| !kept.is_back);
         let keys: Vec<TaskKey> = missing.flat_map(|(id, kept)| self.unreported_tasks(id, kept)).collect();
         for key in keys {
-            let published = self.directory.tasks.get_mut(&key).and_then(|task| task.published.as_mut());
+            let task = self.directory.tasks.get_mut(&key).filter(|task| is_selected(task));
+            let published = task.and_then(|task| task.published.as_mut());
             if let Some(endpoint) = published.filter(|endpoint| endpoint.status == EndpointStatus::Ready) {
                 endpoint.status = EndpointStatus::Silent;
                 self.changes.tasks.insert(key);
@@ -313,7 +318,7 @@ impl State {
     /// Removes rows of a former leader that the present one has not reported in time.
     fn remove_expired(&mut self, now: Instant) {
         if self.grace_end.take_if(|end| *end <= now).is_some() {
-            self.demote_unreported_tasks();
+            self.demote_unreported_tasks(|_| true);
         }
         let is_due = |kept: &FormerTasks| kept.until.is_some_and(|until| until <= now);
         let due = self.kept.iter().filter(|(_, kept)| is_due(kept)).map(|(id, _)| id.clone());

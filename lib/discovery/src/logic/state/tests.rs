@@ -106,7 +106,7 @@ fn task_that_was_not_ready_is_a_fallback_while_a_new_leader_assumes_its_readines
     use EndpointStatus::{NotReady, Ready, Silent};
     let (key, row) = task("web.1", 1);
     let published = |status, is_assumed| {
-        let endpoint = Endpoint { status, host: [10, 0, 0, 1].into(), is_assumed };
+        let endpoint = Endpoint { is_assumed, ..Endpoint::new(status, [10, 0, 0, 1].into()) };
         (key.clone(), Task { published: Some(endpoint), ..row.clone() })
     };
     let status = |state: &State| state.directory().task(&key).unwrap().published.unwrap().status;

@@ -92,6 +92,13 @@ impl Isolation {
     }
 }
 
+impl Isolation {
+    /// Whether an address is that of a master or a ZooKeeper server.
+    pub(in crate::logic) fn has_server(&self, address: core::net::Ipv4Addr) -> bool {
+        self.servers.as_ref().is_some_and(|servers| servers.hosts.contains(&address))
+    }
+}
+
 /// Handles the service's report of masters, ZooKeeper servers and gateways.
 pub(in crate::logic) fn on_servers(state: &mut State, mut servers: ClusterServers) {
     state.networks.hosts.set_local_addresses(servers.local_addresses.clone());

@@ -141,7 +141,8 @@ impl Cluster {
                         events.push_back(Event::Persisted { write_id, done: true });
                     }
                     Effect::ToFramework { event: SchedulerEvent::Message(message), .. } => {
-                        let Some(ReplicaUpdate { changed, removed }) = ReplicaUpdate::from_message(&message)
+                        let Some(ReplicaUpdate { changed, removed, .. }) =
+                            ReplicaUpdate::from_message(&message)
                         else {
                             continue;
                         };

@@ -103,7 +103,7 @@ fn dns_records_track_task_changes() {
 
 fn published(number: u8, status: EndpointStatus) -> Event {
     let (key, task) = task(&format!("web.{number}"), number);
-    let published = Some(Endpoint { status, host: [10, 0, 0, number].into(), is_assumed: false });
+    let published = Some(Endpoint::new(status, [10, 0, 0, number].into()));
     Event::TaskAdded(key, Task { published, ..task })
 }
 

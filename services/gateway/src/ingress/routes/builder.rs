@@ -411,10 +411,10 @@ struct InstanceTable {
 
 impl InstanceTable {
     /// Gets or creates an instance. An existing one keeps its load counters.
-    fn get(&mut self, task: &TaskKey, address: SocketAddr, outages: &Arc<AppOutages>) -> Arc<Instance> {
+    fn get(&mut self, task: &TaskKey, address: SocketAddr, new: impl FnOnce() -> Instance) -> Arc<Instance> {
         let key = (task.clone(), address);
         let existing = self.former.remove(&key);
-        let make = || existing.unwrap_or_else(|| Arc::new(Instance::new(task, address, outages.clone())));
+        let make = || existing.unwrap_or_else(|| Arc::new(new()));
         self.present.entry(key).or_insert_with(make).clone()
     }
 }
@@ -491,14 +491,18 @@ impl App {
             let mut instances_of = |port: &PortChoice| -> Vec<Arc<Instance>> {
                 let mut found = Vec::new();
                 for (key, task) in &version_tasks {
-                    if Some(directory.endpoint(task).status) != serving {
+                    let endpoint = directory.endpoint(task);
+                    let stands_in = endpoint.serves_reads && serving != Some(EndpointStatus::Ready);
+                    if Some(endpoint.status) != serving && !stands_in {
                         continue;
                     }
                     let fixed = fixed_address(directory, task, port)
                         .filter(|address| !own_listeners.contains(address));
                     if let Some(address) = fixed.or_else(|| directory.address(task, port_index(task, port)?))
                     {
-                        found.push(instances.get(key, address, &self.outages));
+                        let new =
+                            || Instance::new(key, address, self.outages.clone()).with_read_only(stands_in);
+                        found.push(instances.get(key, address, new));
                     } else {
                         let cause = "a route leads to a port that its instances don't have";
                         let remedy = "add the port, or correct the label";

@@ -140,7 +140,7 @@ fn larger_weight_takes_a_held_route() {
 fn stop_passes_the_route_on_while_the_host_is_down() {
     for status in [EndpointStatus::Silent, EndpointStatus::Unreachable] {
         let mut cluster = Cluster::with_preview();
-        let published = Some(Endpoint { status, host: [10, 0, 0, 1].into(), is_assumed: false });
+        let published = Some(Endpoint::new(status, [10, 0, 0, 1].into()));
         cluster.add("prod", Task { published, ..service("/prod/web", 1000, &[]) });
         assert_eq!(cluster.found(URL), "/prod/web 1000");
         cluster.want("/preview/web");

@@ -136,7 +136,7 @@ fn last_known_instances_serve_when_no_others_are_left() {
         ([NotReady, NotReady], "web "),
     ] {
         for (status, port) in statuses.into_iter().zip([1000, 2000]) {
-            let published = Some(Endpoint { status, host: [10, 0, 0, 1].into(), is_assumed: false });
+            let published = Some(Endpoint::new(status, [10, 0, 0, 1].into()));
             cluster.add(&port.to_string(), Task { published, ..task("web", port, &[SHOP]) });
         }
         assert_eq!(cluster.found("shop.example/"), expected, "{statuses:?}");
