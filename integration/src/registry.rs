@@ -51,10 +51,13 @@ impl Registry {
     /// Starts an empty registry.
     #[track_caller]
     pub fn start() -> Registry {
-        let mut registry = Registry::new();
-        registry.configure("");
-        registry.resume();
-        registry
+        Registry::new().start_public()
+    }
+
+    /// Starts one at an address that other hosts reach.
+    #[track_caller]
+    pub fn start_at(address: SocketAddr) -> Registry {
+        Registry { address, ..Registry::new() }.start_public()
     }
 
     /// Starts an empty registry that accepts only [`USER`], and returns it with the password.
@@ -72,6 +75,13 @@ impl Registry {
     fn new() -> Registry {
         let env = TestEnv::new();
         Registry { daemon: None, address: env.socket(0), env, password: None }
+    }
+
+    #[track_caller]
+    fn start_public(mut self) -> Registry {
+        self.configure("");
+        self.resume();
+        self
     }
 
     #[track_caller]

@@ -1,6 +1,6 @@
-// Steady clients of ../python/guest_book.py over HTTPS. Usage: guests.js ADDRESS HOST CA_FILE
+// Steady clients of ../python/guest_book.py over HTTPS. Usage: guests.js ADDRESS HOST CA_FILE [PATH]
 // Each client sends one request at a time, never repeats one, and reports each result as a line of JSON. The status is 0
-// if there was no complete response.
+// if there was no complete response. With a path, there are only GETs and POSTs of that path.
 "use strict";
 
 const fs = require("fs");
@@ -10,7 +10,7 @@ const { once } = require("events");
 const { setTimeout: sleep } = require("timers/promises");
 
 const PAUSE_MS = 50;
-const [address, host, caFile] = process.argv.slice(2);
+const [address, host, caFile, onlyPath] = process.argv.slice(2);
 const tls = { host: address, servername: host, ca: fs.readFileSync(caFile) };
 
 async function readText(stream) {
@@ -79,14 +79,16 @@ function overWebSocket() {
 }
 
 const clients = {
-  "get-1": overHttp1("GET", "/"),
-  "get-2": overHttp2("GET", "/"),
-  "post-1": overHttp1("POST", "/"),
-  "post-2": overHttp2("POST", "/"),
-  "hold-1": overHttp1("POST", "/hold"),
-  "hold-2": overHttp2("POST", "/hold"),
-  socket: overWebSocket(),
+  "get-1": overHttp1("GET", onlyPath ?? "/"),
+  "get-2": overHttp2("GET", onlyPath ?? "/"),
+  "post-1": overHttp1("POST", onlyPath ?? "/"),
+  "post-2": overHttp2("POST", onlyPath ?? "/"),
 };
+if (!onlyPath) {
+  clients["hold-1"] = overHttp1("POST", "/hold");
+  clients["hold-2"] = overHttp2("POST", "/hold");
+  clients.socket = overWebSocket();
+}
 
 Object.entries(clients).forEach(async ([client, send]) => {
   for (let number = 0; ; number++) {

@@ -6,12 +6,14 @@ Each response begins with the number of the app's run, which the database counts
 |---|---|
 | `POST /` | stores the body as an entry |
 | `POST /hold` | stores it, and never responds |
+| `POST /slow`, `GET /slow` | the same as for `/`, but responds after up to a second |
 | `GET /entries` | lists the entries, one a line, each after the run that stored it |
 | `GET /socket` | a WebSocket that returns each text |
 | others | none |
 """
 
 import os
+import random
 import signal
 import sqlite3
 import sys
@@ -40,6 +42,8 @@ class Handler(web_server.Handler):
         if self.path == "/socket":
             self.return_texts()
             return
+        if self.path == "/slow":
+            time.sleep(random.random())
         lines = [str(run)]
         if self.path == "/entries":
             with lock:
@@ -53,6 +57,8 @@ class Handler(web_server.Handler):
             database.execute("INSERT INTO entries VALUES (?, ?)", (run, body.decode()))
         if self.path == "/hold":
             threading.Event().wait()
+        if self.path == "/slow":
+            time.sleep(random.random())
         self.respond(str(run).encode(), "text/plain")
 
 

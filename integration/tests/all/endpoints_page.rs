@@ -103,6 +103,8 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
         "blobs for [other agents](../workloads/images.md#peer-to-peer-distribution) that have a ticket",
     ),
     ("/images/pull", "[pulls an image on agents](../workloads/images.md#pre-pull-an-image)"),
+    ("/ingress/drain", "waits for a task's [open requests](ingress.md#requests) before Marathon stops it"),
+    ("/ingress/drain/report", "gateways learn of such tasks, and report when their requests have finished"),
     ("/listeners", "the TCP sockets on which a running task listens"),
     ("/logging/toggle", "the [log level](../operations/monitoring.md#logs)"),
     ("/machine", "starts and stops the maintenance of machines"),

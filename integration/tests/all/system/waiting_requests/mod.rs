@@ -1,4 +1,6 @@
 //! Requests that wait in the ingress for an instance of their app.
 
 mod dead_app;
+mod dead_host;
+mod guest_book;
 mod one_replica;

@@ -1,67 +1,21 @@
-//! An app with SQLite on a volume is updated, restarted and killed under load. Only requests in flight may fail.
+//! An app with SQLite on a volume is updated, restarted and killed under load. Only requests that a crash
+//! breaks, or that never finish, may fail.
 
-use std::collections::BTreeSet;
 use std::fs;
-use std::process::Command;
 
-use integration::images::{Image, Layer, busybox};
-use integration::process::{check_output, pdeathsig_command};
-use integration::third_party::{ThirdPartyClient, script};
-use integration::{OrFail, Registry, eventually, needs};
+use integration::third_party::ThirdPartyClient;
+use integration::{FreshHost, OrFail, Registry, eventually, needs};
 use serde_json::Value;
 
+use super::guest_book::{
+    PROJECT, QUICK_CLIENTS, assert_each_post_is_stored_once, assert_none_failed, entries, guest_book_image,
+    is_success, start_guests, wait_for_entries, wait_for_run,
+};
 use crate::server::site::{Site, Size, start_first_server};
 use crate::server::traffic::Https;
 
-const HOST_NAME: &str = "guests.example";
-const PROJECT: &str = r"services:
-  web:
-    image: 'IMAGE'
-    command: /usr/bin/python3 /app/guest_book.py /data/guests.db 8080
-    restart: always
-    mem_limit: 128m
-    environment: {EDITION: '${EDITION:-1}'}
-    volumes: [data:/data]
-    labels:
-      traefik.http.routers.web.rule: Host(`guests.example`)
-      traefik.http.services.web.loadbalancer.server.port: 8080
-volumes: {data: }
-";
-/// Prints the files of the modules that the app imports, compiled ones too.
-const LIST_MODULES: &str = "import http.server, encodings.idna, sqlite3, sys, base64, hashlib, json, signal
-for module in list(sys.modules.values()):
-    print(getattr(module, '__file__', None) or '', getattr(module, '__cached__', None) or '')";
-
-/// The clients in `guests.js`, named after their request and their version of HTTP. The app responds to these at once.
-const QUICK_CLIENTS: [&str; 4] = ["get-1", "get-2", "post-1", "post-2"];
 /// These always have a request in flight, or a WebSocket.
 const LASTING_CLIENTS: [&str; 3] = ["hold-1", "hold-2", "socket"];
-
-/// The host's Python, with as much of its library as the app needs.
-fn guest_book_image() -> Image {
-    let modules = check_output(Command::new("/usr/bin/python3").args(["-I", "-S", "-c", LIST_MODULES]));
-    let files = modules.split_whitespace().filter(|file| fs::exists(file).unwrap_or(false));
-    let (libraries, sources): (Vec<&str>, Vec<&str>) = files.partition(|file| file.ends_with(".so"));
-    let mut layer = Layer::new()
-        .host_programs(&format!("/usr/bin/python3 {}", libraries.join(" ")))
-        .host_files(&sources.join(" "));
-
-    for name in ["guest_book.py", "web_server.py"] {
-        layer = layer.file(&format!("app/{name}"), fs::read(script("python").join(name)).or_fail(name));
-    }
-    busybox().layer(layer)
-}
-
-fn is_success(result: &Value) -> bool {
-    result["status"] == 200 || result["status"] == 101
-}
-
-/// The app's entries, each as its run and its text. There are none while the app doesn't respond.
-fn entries(request: &Https) -> Vec<(u32, String)> {
-    let response = request.send();
-    let lines = response.text.lines().skip(1).filter_map(|line| line.split_once(' '));
-    lines.filter_map(|(run, text)| Some((run.parse().ok()?, text.to_owned()))).collect()
-}
 
 /// The number of requests that the ingress has failed with this cause.
 fn count_failures(metrics: &Https, cause: &str) -> usize {
@@ -74,13 +28,8 @@ fn count_failures(metrics: &Https, cause: &str) -> usize {
 
 /// Waits until this run of the app serves every client.
 fn wait_until_served(guests: &mut ThirdPartyClient, list: &Https, run: u32) {
-    let page = run.to_string();
     let start = guests.events.len();
-    for client in QUICK_CLIENTS {
-        guests.wait_for(&format!("run {run} serves {client}"), |result| {
-            (result["client"] == client && result["text"] == page.as_str()).then_some(())
-        });
-    }
+    wait_for_run(guests, run);
 
     let is_handshake = |result: &Value| result["status"] == 101;
     if !guests.events[start..].iter().any(is_handshake) {
@@ -106,24 +55,7 @@ fn assert_only_requests_in_flight_failed(results: &[Value], change: &str) {
     }
 }
 
-fn assert_each_post_is_stored_once(results: &[Value], entries: &[(u32, String)]) {
-    let mut stored = BTreeSet::new();
-    for (_, id) in entries {
-        assert!(stored.insert(id.as_str()), "{id} is stored twice");
-    }
-
-    for result in results {
-        let id = result["id"].as_str().or_fail("an id");
-        // The app has stored each held request before it stopped.
-        if id.starts_with("hold") || id.starts_with("post") && is_success(result) {
-            assert!(stored.contains(id), "{result} is lost");
-        }
-    }
-}
-
-#[test]
-#[ignore = "needs root"]
-fn an_update_a_restart_and_a_crash_fail_only_requests_in_flight() {
+fn deploy() -> (Site, FreshHost, Registry) {
     needs!("docker-registry", "skopeo", "node", "python3", "pgrep");
     let site = Site::new();
     let user = &site.user;
@@ -137,16 +69,36 @@ fn an_update_a_restart_and_a_crash_fail_only_requests_in_flight() {
 
     fs::write(user.path("compose.yaml"), PROJECT.replace("IMAGE", &image.name)).or_fail("compose.yaml");
     user.run("tepui compose up -d");
-    let list = Https::get(user, &format!("https://{HOST_NAME}/entries"))
-        .with("--resolve", &format!("{HOST_NAME}:443:{ip}"));
-    eventually("the app responds", || (list.send().status == 200).then_some(()));
+    (site, server, registry)
+}
+
+#[test]
+#[ignore = "needs root"]
+fn fifty_updates_fail_and_repeat_no_request() {
+    let (site, server, _registry) = deploy();
+    let list = wait_for_entries(&site.user, server.network.ip);
+    let mut guests = start_guests(&site.user, server.network.ip, Some("/slow"));
+    wait_for_run(&mut guests, 1);
+
+    for run in 2..=51 {
+        site.user.run(&format!("EDITION={run} tepui compose up -d"));
+        wait_for_run(&mut guests, run);
+    }
+
+    assert_none_failed(&guests.events);
+    assert_each_post_is_stored_once(&guests.events, &entries(&list));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn an_update_a_restart_and_a_crash_fail_only_requests_in_flight() {
+    let (site, server, _registry) = deploy();
+    let user = &site.user;
+    let list = wait_for_entries(user, server.network.ip);
     let metrics = site.api(&server, "/metrics");
     let unreachable_before = count_failures(&metrics, "unreachable");
 
-    let mut node = pdeathsig_command("node");
-    node.arg(script("js/guests.js")).args([&ip.to_string(), HOST_NAME]);
-    node.arg(user.path(".config/tepui/contexts/default/ca.pem"));
-    let mut guests = ThirdPartyClient::start_in(&mut node, &user.path(""));
+    let mut guests = start_guests(user, server.network.ip, None);
     wait_until_served(&mut guests, &list, 1);
 
     for (run, host, change) in [
