@@ -125,6 +125,7 @@ unbound|unbound|compared with
 nginx|nginx|compared with
 haproxy|haproxy|compared with
 wrk|wrk|sends requests
+nghttp2-client|h2load|sends them over HTTP/2, and with large bodies
 openssl|openssl|makes certificates
 hyperfine|hyperfine|measures"
 

@@ -9,6 +9,7 @@ pub mod kills;
 mod masters;
 mod registry;
 pub mod reregistration;
+mod swarm;
 
 use anyhow::Result;
 

@@ -7,6 +7,8 @@
 //!
 //! `TEST_RELEASED_BIN` and `TEPUI_BIN` replace the release's binary and the one under test. Both must be optimised.
 
+mod bodies;
+mod cases;
 mod proxies;
 
 use std::collections::BTreeMap;
@@ -45,6 +47,7 @@ const CLIENTS: usize = 32;
 /// Least part of the requests per second of the better of nginx and haproxy, and largest multiple of its 99th percentile.
 const MIN_RATE_RATIO: Limits = Limits { aim: 0.8, bound: 0.6 };
 const MAX_LATENCY_RATIO: Limits = Limits { aim: 1.3, bound: 2.0 };
+const MIN_HAPROXY_RATIO: Limits = Limits { aim: 1.1, bound: 0.6 };
 /// Least multiple of the requests per second of the better of Caddy and Traefik, over HTTP.
 const MIN_CADDY_TRAEFIK_RATIO: Limits = Limits { aim: 2.0, bound: 1.5 };
 /// Least part of the release's requests per second.
@@ -70,7 +73,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let release = released_binary()?;
     let cluster = Cluster::start();
     let marathon = Marathon::start(&cluster, &[]);
-    let app = start_app(&cluster, &marathon)?;
+    let app = start_app(&cluster, &marathon, "/app", HOST)?;
 
     let dir = cluster.path("proxies");
     fs::create_dir(&dir)?;
@@ -90,7 +93,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let released_gateway = start_gateway(&release)?;
     let gateway_ports = |gateway: &Gateway| gateway.ingress_addresses().map(|address| address.port());
 
-    let mut peers = vec![start_nginx(&dir, app, &certificate)?, start_haproxy(&dir, app, &certificate)?];
+    let mut peers = vec![start_nginx(&dir, app, &certificate)?, start_haproxy(&dir, app, &[], &certificate)?];
     if proxies_dir().is_dir() {
         peers.push(start_caddy(&dir, app, &certificate)?);
         peers.push(start_traefik(&dir, app, &certificate)?);
@@ -102,7 +105,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
         BTreeMap::from([(TEPUI, gateway_ports(&gateway)), (RELEASE, gateway_ports(&released_gateway))]);
     ports.extend(peers.iter().map(|peer| (peer.name, peer.ports)));
     for (name, [http, _]) in &ports {
-        wait_until(&format!("the app's page through {name}"), || has_page(*http))?;
+        wait_until(&format!("the app's page through {name}"), || has_page(*http, HOST))?;
     }
 
     let script = dir.join("pause.lua");
@@ -124,7 +127,11 @@ pub fn run(figures: &mut Figures) -> Result<()> {
         }
         compare_with_release(figures, &samples);
     }
-    Ok(())
+
+    drop((peers, released_gateway));
+    let sites = cases::start_sites(&cluster, &marathon)?;
+    let haproxy = start_haproxy(&dir, app, &sites, &certificate)?;
+    cases::run(figures, &dir, [gateway_ports(&gateway), haproxy.ports])
 }
 
 fn compare_with_nginx_and_haproxy(figures: &mut Figures, scheme: &str, samples: &Samples) {
@@ -137,6 +144,7 @@ fn compare_with_nginx_and_haproxy(figures: &mut Figures, scheme: &str, samples: 
     let better = if nginx.rate > haproxy.rate { nginx } else { haproxy };
     let rate = tepui.rate / better.rate;
     figures.at_least("requests per second: ratio to the better proxy", rate, MIN_RATE_RATIO);
+    figures.at_least("requests per second: ratio to haproxy", tepui.rate / haproxy.rate, MIN_HAPROXY_RATIO);
     let latency = tepui.latency.as_secs_f64() / better.latency.as_secs_f64();
     figures.at_most("99th percentile: ratio to the same proxy", latency, MAX_LATENCY_RATIO);
 }
@@ -165,25 +173,29 @@ fn compare_with_release(figures: &mut Figures, samples: &Samples) {
 }
 
 /// Whether the app responds through this port. wrk would also count a redirect or an empty page.
-fn has_page(port: u16) -> bool {
-    let reply = Request::new("GET", "/").header("Host", HOST).send((Ipv4Addr::LOCALHOST, port).into());
+fn has_page(port: u16, host: &str) -> bool {
+    let reply = Request::new("GET", "/").header("Host", host).send((Ipv4Addr::LOCALHOST, port).into());
     reply.is_ok_and(|reply| reply.status == 200 && reply.body.len() == PAGE_BYTES)
 }
 
-/// Starts the app with the host name and returns the address of its only instance.
-fn start_app(cluster: &Cluster, marathon: &Marathon) -> Result<SocketAddr> {
+/// Starts the app with these host names, and returns the address of its only instance.
+fn start_app(cluster: &Cluster, marathon: &Marathon, id: &str, hosts: &str) -> Result<SocketAddr> {
     let template = cluster.path("app.conf");
     fs::write(&template, APP.replace("PAGE", &"x".repeat(PAGE_BYTES)))?;
     let command = format!(
         "sed \"s/ADDRESS/$HOST:$PORT0/\" {} >app.conf; exec /usr/sbin/nginx -p $PWD/ -c $PWD/app.conf",
         template.display()
     );
+    deploy(marathon, id, &command, hosts)
+}
+
+fn deploy(marathon: &Marathon, id: &str, command: &str, hosts: &str) -> Result<SocketAddr> {
     let app = json!({
-        "id": "/app", "cmd": command, "cpus": 4, "mem": 256, "portDefinitions": [{"port": 0}],
-        "labels": {"HAPROXY_GROUP": "external", "HAPROXY_0_VHOST": HOST},
+        "id": id, "cmd": command, "cpus": 2, "mem": 256, "portDefinitions": [{"port": 0}],
+        "labels": {"HAPROXY_GROUP": "external", "HAPROXY_0_VHOST": hosts},
     });
     post(marathon.address(), "/v2/apps", &app).expect(201);
-    let tasks = marathon.wait_running("/app", 1);
+    let tasks = marathon.wait_running(id, 1);
     let host = tasks[0]["host"].as_str().context("the app has no host")?;
     Ok(format!("{host}:{}", tasks[0]["ports"][0]).parse()?)
 }

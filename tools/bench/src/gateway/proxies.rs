@@ -70,11 +70,27 @@ http {{
     Proxy::start(NGINX, command.arg("-c").arg(&file), [http, https], dir)
 }
 
-pub fn start_haproxy(dir: &Path, app: SocketAddr, certificate: &Certificate) -> Result<Proxy> {
+/// Each of the `sites` gets a backend, which a map finds by the host name. Other names lead to `app`.
+pub fn start_haproxy(
+    dir: &Path,
+    app: SocketAddr,
+    sites: &[(String, SocketAddr)],
+    certificate: &Certificate,
+) -> Result<Proxy> {
     let [http, https] = [free_port()?, free_port()?];
     // It reads certificate and key from one file.
     let pair = dir.join("pair.pem");
     fs::write(&pair, [fs::read(&certificate.cert)?, fs::read(&certificate.key)?].concat())?;
+
+    let map = dir.join("sites.map");
+    fs::write(&map, String::from_iter(sites.iter().map(|(name, _)| format!("{name} {name}\n"))))?;
+    let backends = String::from_iter(
+        sites.iter().map(|(name, address)| format!("backend {name}\n    server app {address}\n")),
+    );
+    let mut routing = String::new();
+    if !sites.is_empty() {
+        routing = format!("use_backend %[req.hdr(host),host_only,map({},app)]", map.display());
+    }
 
     let configuration = format!(
         "global
@@ -87,12 +103,13 @@ defaults
     timeout server 30s
 frontend ingress
     bind 127.0.0.1:{http}
-    bind 127.0.0.1:{https} ssl crt {}
+    bind 127.0.0.1:{https} ssl crt {} alpn h2,http/1.1
     http-request set-header X-Forwarded-Proto %[ssl_fc,iif(https,http)]
+    {routing}
     default_backend app
 backend app
     server app {app}
-",
+{backends}",
         pair.display()
     );
 
