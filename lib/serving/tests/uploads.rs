@@ -118,7 +118,7 @@ async fn a_stream_flows_beside_159_unread_ones_within_the_bound() {
     }
     assert_passes(&sender, 20 * MIB).await;
 
-    assert!(sent.load(Ordering::Relaxed) <= 64 * MIB);
+    assert!(sent.load(Ordering::Relaxed) <= 159 * 2 * MIB);
     server.release.send_replace(true);
     for response in held {
         assert_eq!(answer(response).await, (3 * MIB).to_string());
@@ -158,21 +158,26 @@ async fn unread_frames_of_one_byte_do_not_end_the_connection() {
 #[tokio::test]
 async fn many_connections_hold_a_bounded_amount_together() {
     let server = Server::start().await;
-    let sent = Arc::default();
 
     let mut held = Vec::new();
-    for _ in 0..60 {
+    for _ in 0..5 {
         let sender = server.connect().await;
-        for _ in 0..4 {
-            assert_passes(&sender, 10).await;
-            held.push(upload(&sender, "/held", 3 * MIB, &sent).await);
+        assert_passes(&sender, 10).await;
+        for _ in 0..50 {
+            let (response, mut stream) = open(&sender, "/held").await;
+            stream.send_data(Bytes::from_static(&ZEROS), false).unwrap();
+            stream.send_data(Bytes::from_static(&ZEROS), true).unwrap();
+            held.push(response);
         }
-        assert_passes(&sender, MIB).await;
+        // The streams take turns, so a longer one ends after those.
+        answer(upload(&sender, "/", 4 * MIB, &Arc::default()).await).await;
     }
+    assert_passes(&server.connect().await, 1000).await;
 
-    assert!(sent.load(Ordering::Relaxed) <= 256 * MIB, "{sent:?}");
     server.release.send_replace(true);
+    let mut complete = 0;
     for response in held {
-        assert_eq!(answer(response).await, (3 * MIB).to_string());
+        complete += usize::from(answer(response).await == (2 * MIB).to_string());
     }
+    assert!((150..250).contains(&complete), "{complete} of 250 uploads of 2 MiB were held");
 }

@@ -1,5 +1,5 @@
-//! Serves HTTP/2 to browsers and public clients, on h2 itself. hyper has one fixed window for all streams, which is either too
-//! small for a distant upload or too large for 160 of them; `uploads` adapts it.
+//! Serves HTTP/2 to browsers and public clients, on h2 itself. hyper leaves unread frames in h2, where nothing bounds them for the
+//! whole process, and small ones end the connection; see `uploads`.
 
 mod responses;
 mod uploads;
@@ -19,7 +19,7 @@ use http_body::Body;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::connection::{ConnectionHandle, MAX_HEAD, MAX_STREAMS};
-use uploads::{CONNECTION_WINDOW, MAX_WINDOW, Uploads};
+use uploads::{CONNECTION_WINDOW, STREAM_WINDOW, Uploads};
 
 pub(super) use uploads::Upload;
 
@@ -49,7 +49,7 @@ where
     let mut uploads = Uploads::default();
     let allowance = Arc::new(AtomicUsize::new(READ_PER_TURN));
     let mut connection = h2::server::Builder::new()
-        .initial_window_size(MAX_WINDOW)
+        .initial_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .data_frame_budget(SMALL_FRAME_BUDGET)
         .max_concurrent_streams(MAX_STREAMS)
@@ -59,26 +59,19 @@ where
         .await?;
 
     let mut shutdown = pin!(handle.server_ends().fuse());
-    let mut window = MAX_WINDOW;
     poll_fn(|cx| {
         allowance.store(READ_PER_TURN, Ordering::Relaxed);
         if shutdown.as_mut().poll(cx).is_ready() {
             connection.graceful_shutdown();
         }
 
-        loop {
-            while let Poll::Ready(accepted) = connection.poll_accept(cx) {
-                let Some((request, responder)) = accepted.transpose()? else { return Poll::Ready(Ok(())) };
-                background::spawn(responses::send(handler(uploads.accept(request)), responder));
-            }
-
-            // h2 refuses a change until the client has acknowledged the one before, which causes another turn.
-            let wanted = uploads.receive();
-            if wanted == window || connection.set_initial_window_size(wanted).is_err() {
-                return Poll::Pending;
-            }
-            window = wanted;
+        while let Poll::Ready(accepted) = connection.poll_accept(cx) {
+            let Some((request, responder)) = accepted.transpose()? else { return Poll::Ready(Ok(())) };
+            background::spawn(responses::send(handler(uploads.accept(request)), responder));
         }
+
+        uploads.receive();
+        Poll::Pending
     })
     .await
 }

@@ -1,8 +1,7 @@
 //! The request bodies of an HTTP/2 connection, and the bounds on what is unread of them.
 //!
-//! An unread body must not block another stream (RFC 9113, 5.2), so the connection's window must never be used up. All streams
-//! have the same window, which shrinks as more of them fall behind: 2 MiB for four, 1 MiB for eight, down to 64 KiB. Even if 160
-//! stall one after another, they hold 30 MiB. The rest of [`CONNECTION_WINDOW`] is for data that was under way at a change.
+//! An unread body must not block another stream (RFC 9113, 5.2), so the connection's window has room for those of all streams. A
+//! stream's window never shrinks: Chromium still sends a frame after it has acknowledged that, and h2 resets the stream.
 //!
 //! h2 spends 256 bytes on each frame, and ends a connection with too many small ones. So frames are moved out at once and joined,
 //! but the client may send more only when they have been read.
@@ -20,22 +19,19 @@ use http::header::CONTENT_LENGTH;
 use http_body::{Body, Frame, SizeHint};
 use locking::lock;
 
+use crate::server::connection::MAX_STREAMS;
 use crate::server::request_body::BodyError;
 
-/// Flow-control windows in bytes. The largest of a stream allows 40 MB/s with a round trip of 50 ms.
-pub(super) const MAX_WINDOW: u32 = 2 << 20;
-const MIN_WINDOW: u32 = 64 << 10;
-pub(super) const CONNECTION_WINDOW: u32 = 64 << 20;
-/// The bytes that the windows of the streams that are behind add up to.
-const SHARED_WINDOW: u32 = 8 << 20;
-/// Unread bytes from which a stream counts as behind.
-const MIN_BACKLOG: usize = 32 << 10;
+/// Flow-control windows in bytes. That of a stream allows 40 MB/s with a round trip of 50 ms.
+pub(super) const STREAM_WINDOW: u32 = 2 << 20;
+/// h2 renews a window only when half of it was read, so this is more than all streams can hold.
+pub(super) const CONNECTION_WINDOW: u32 = 2 * MAX_STREAMS * STREAM_WINDOW;
 /// Largest chunk of joined frames, in bytes.
 const MAX_CHUNK: usize = 64 << 10;
-/// Unread bytes of the whole process from which streams get the smallest window.
-const SHORTAGE: usize = 128 << 20;
-/// Those from which a body fails if its connection holds more than the smallest window.
-const MAX_UNREAD: usize = 256 << 20;
+/// Unread bytes of the whole process from which a body fails if its connection holds more than [`SMALL_BACKLOG`]. No single
+/// connection reaches it.
+const MAX_UNREAD: usize = 384 << 20;
+const SMALL_BACKLOG: usize = 64 << 10;
 
 static UNREAD: AtomicUsize = AtomicUsize::new(0);
 
@@ -58,10 +54,9 @@ impl Uploads {
         })
     }
 
-    /// Takes what h2 has received. Returns the window that the streams should have now.
-    pub(super) fn receive(&mut self) -> u32 {
+    /// Takes what h2 has received.
+    pub(super) fn receive(&mut self) {
         let mut unread = 0;
-        let mut backlogs = 0;
         self.0.retain(|inbox| {
             let Some(inbox) = inbox.upgrade() else { return false };
             let mut inbox = lock(&inbox);
@@ -71,10 +66,8 @@ impl Uploads {
             }
 
             unread += inbox.unread;
-            backlogs += u32::from(inbox.unread >= MIN_BACKLOG);
             true
         });
-        window(backlogs, UNREAD.load(Ordering::Relaxed))
     }
 }
 
@@ -84,15 +77,8 @@ impl Drop for Uploads {
     }
 }
 
-fn window(backlogs: u32, unread_in_process: usize) -> u32 {
-    if unread_in_process > SHORTAGE {
-        return MIN_WINDOW;
-    }
-    (SHARED_WINDOW / backlogs.next_power_of_two()).clamp(MIN_WINDOW, MAX_WINDOW)
-}
-
 fn is_over_limit(unread_of_connection: usize, unread_in_process: usize) -> bool {
-    unread_in_process > MAX_UNREAD && unread_of_connection > MIN_WINDOW as usize
+    unread_in_process > MAX_UNREAD && unread_of_connection > SMALL_BACKLOG
 }
 
 /// What has arrived of a body.
@@ -233,21 +219,13 @@ impl Body for Upload {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::connection::MAX_STREAMS;
 
     #[test]
-    fn streams_that_stall_one_after_another_leave_half_of_the_connections_window() {
-        let held: u32 = (1..=MAX_STREAMS).map(|backlogs| window(backlogs, 0)).sum();
+    fn neither_a_single_connection_nor_a_small_backlog_is_over_the_limit() {
+        let full_connection = (MAX_STREAMS * STREAM_WINDOW) as usize;
 
-        assert!(held <= CONNECTION_WINDOW / 2, "{held}");
-        assert_eq!([0, 1, 4].map(|backlogs| window(backlogs, 0)), [MAX_WINDOW; 3]);
-    }
-
-    #[test]
-    fn a_shortage_slows_uploads_down_before_any_fails() {
-        assert_eq!(window(1, SHORTAGE + 1), MIN_WINDOW);
-        assert!(!is_over_limit(CONNECTION_WINDOW as usize, MAX_UNREAD));
-        assert!(!is_over_limit(MIN_WINDOW as usize, usize::MAX));
-        assert!(is_over_limit(MIN_WINDOW as usize + 1, MAX_UNREAD + 1));
+        assert!(!is_over_limit(full_connection, full_connection));
+        assert!(!is_over_limit(SMALL_BACKLOG, usize::MAX));
+        assert!(is_over_limit(SMALL_BACKLOG + 1, MAX_UNREAD + 1));
     }
 }
