@@ -378,7 +378,7 @@ where
 
     if is_http2 {
         let service = move |request: Request<_>| service(request.map(Source::Http2));
-        return Ok(Box::pin(http2::serve(socket, connection, service)).await?);
+        return Box::pin(http2::serve(socket, connection, service)).await;
     }
     serve_with_hyper(socket, service, end, clients).await
 }

@@ -2,31 +2,28 @@
 //! whole process, and small ones end the connection; see `uploads`.
 
 mod responses;
+mod socket;
 mod uploads;
 
 use std::error::Error;
 use std::future::poll_fn;
-use std::io::{self, IoSlice};
-use std::pin::{Pin, pin};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::{Context, Poll, ready};
+use std::pin::pin;
+use std::task::Poll;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use http::{Request, Response};
 use http_body::Body;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::connection::{ConnectionHandle, MAX_HEAD, MAX_STREAMS};
+use socket::TurnSocket;
 use uploads::{CONNECTION_WINDOW, STREAM_WINDOW, Uploads};
 
 pub(super) use uploads::Upload;
 
 /// What a client of HTTP/2 sends first (RFC 9113, 3.4).
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// Bytes that h2 reads from the socket before its frames are moved out.
-const READ_PER_TURN: usize = 64 << 10;
 /// h2 ends a connection if its unread small frames exceed this, at 256 bytes each. A turn of one-byte frames takes 1.7 MB.
 const SMALL_FRAME_BUDGET: usize = 8 << 20;
 /// Bytes of a response that may wait in h2 for the socket.
@@ -37,7 +34,7 @@ pub(super) async fn serve<S, H, F, B>(
     socket: S,
     handle: ConnectionHandle,
     handler: H,
-) -> Result<(), h2::Error>
+) -> Result<(), Box<dyn Error + Send + Sync>>
 where
     S: AsyncRead + AsyncWrite + Unpin,
     H: Fn(Request<Upload>) -> F,
@@ -47,7 +44,7 @@ where
 {
     // Declared before the connection, so that it is dropped afterwards, and passes the connection's end on to the bodies.
     let mut uploads = Uploads::default();
-    let allowance = Arc::new(AtomicUsize::new(READ_PER_TURN));
+    let socket = TurnSocket::new(socket);
     let mut connection = h2::server::Builder::new()
         .initial_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
@@ -55,12 +52,11 @@ where
         .max_concurrent_streams(MAX_STREAMS)
         .max_header_list_size(u32::try_from(MAX_HEAD).unwrap_or(u32::MAX))
         .max_send_buffer_size(SEND_BUFFER)
-        .handshake(RationedSocket { socket, allowance: allowance.clone() })
+        .handshake(socket.clone())
         .await?;
 
     let mut shutdown = pin!(handle.server_ends().fuse());
     poll_fn(|cx| {
-        allowance.store(READ_PER_TURN, Ordering::Relaxed);
         if shutdown.as_mut().poll(cx).is_ready() {
             connection.graceful_shutdown();
         }
@@ -71,59 +67,8 @@ where
         }
 
         uploads.receive();
+        socket.end_turn(cx)?;
         Poll::Pending
     })
     .await
-}
-
-/// A socket that yields once its allowance is used up. Otherwise h2 would read for as long as a fast client sends.
-struct RationedSocket<S> {
-    socket: S,
-    allowance: Arc<AtomicUsize>,
-}
-
-impl<S: AsyncRead + Unpin> AsyncRead for RationedSocket<S> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let allowance = self.allowance.load(Ordering::Relaxed);
-        if allowance == 0 {
-            cx.waker().wake_by_ref();
-            return Poll::Pending;
-        }
-
-        let filled_before = buffer.filled().len();
-        ready!(Pin::new(&mut self.socket).poll_read(cx, buffer))?;
-        let length = buffer.filled().len() - filled_before;
-        self.allowance.store(allowance.saturating_sub(length), Ordering::Relaxed);
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl<S: AsyncWrite + Unpin> AsyncWrite for RationedSocket<S> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write(cx, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        parts: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write_vectored(cx, parts)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.socket.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_shutdown(cx)
-    }
 }
