@@ -196,3 +196,36 @@ async fn a_stand_in_gets_only_reads_and_other_requests_wait() {
     assert_eq!(status(&mut site.send("GET /later", "\r\n").await).await, "200");
     assert_eq!(received(&mut stand_in), ["/get "]);
 }
+
+#[tokio::test]
+async fn requests_wait_anew_for_the_instance_that_follows_a_stand_in() {
+    let (mut site, _lost) = Site::start(Duration::from_secs(2), &[SHOP]).await;
+    site.kill_first_instance().await;
+    let (socket, address) = refusing_address();
+    let _stand_in = open(socket);
+    add_stand_in(&mut site, address).await;
+    assert_eq!(status(&mut site.send("POST /", "\r\n").await).await, "503");
+
+    let replacement = site.add_instance("2", &[SHOP]).await;
+    let mut get = site.send("GET /", "\r\n").await;
+    site.until_waiting(1).await;
+
+    let _requests = open(replacement);
+    assert_eq!(status(&mut get).await, "200");
+}
+
+#[tokio::test]
+async fn a_get_from_a_lost_host_waits_for_a_stand_in_that_starts_slowly() {
+    let (mut site, socket) = Site::start(ENDLESS, &[SHOP]).await;
+    let app = socket.listen(1).unwrap();
+    let mut get = site.send("GET /", "\r\n").await;
+    let _stream = accept(&app).await;
+    let _queued = lose_host(&app).await;
+
+    let (socket, address) = refusing_address();
+    site.cluster.add("2", &App::at(address), &[SHOP], 2).await;
+    site.until_waiting(1).await;
+
+    let _requests = open(socket);
+    assert_eq!(status(&mut get).await, "200");
+}

@@ -32,8 +32,9 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub(super) struct AppOutages {
     ports: Mutex<Vec<(PortChoice, Arc<Outage>)>>,
-    /// When the last drain of an instance ended, or will end at the latest. No outage counts before that.
+    /// When the last drain of an instance ended or will end at the latest, or when a stand-in left. No outage counts before that.
     drained_at: Mutex<Option<Instant>>,
+    has_stand_in: AtomicBool,
     places: Semaphore,
 }
 
@@ -42,6 +43,7 @@ impl Default for AppOutages {
         AppOutages {
             ports: Mutex::default(),
             drained_at: Mutex::default(),
+            has_stand_in: AtomicBool::default(),
             places: Semaphore::new(MAX_PER_APP),
         }
     }
@@ -64,6 +66,13 @@ impl AppOutages {
         let mut ports = lock(&self.ports);
         ports.retain(|(_, outage)| Arc::strong_count(outage) > 1);
         ports.iter().for_each(|(_, outage)| outage.observe_instances(count, now));
+    }
+
+    /// The instance that a stand-in for reads gives way to may not have opened its port yet.
+    pub(super) fn observe_stand_in(&self, is_present: bool, now: Instant) {
+        if self.has_stand_in.swap(is_present, Ordering::Relaxed) && !is_present {
+            self.set_drained_at(now);
+        }
     }
 
     /// Records that its user has started the app after a stop.

@@ -34,8 +34,8 @@ pub(super) struct Failure {
     outcome: Outcome,
     /// The request, if it may be sent again.
     pub request: Option<Box<Request<OutgoingBody>>>,
-    /// Whether any attempt may have been processed.
-    pub may_be_processed: bool,
+    /// Whether the connection of any attempt broke.
+    pub has_broken: bool,
 }
 
 /// The head of a request that may be retried. Only idempotent requests without a body qualify, because the server
@@ -83,7 +83,7 @@ impl Failure {
     }
 
     fn new(error: SendError, upstream: &Upstream, was_reused: bool, progress: Option<&Progress>) -> Failure {
-        let failed = |error, outcome, request| Failure { error, outcome, request, may_be_processed: false };
+        let failed = |error, outcome, request| Failure { error, outcome, request, has_broken: false };
         let blamed = |error| ProxyError::Upstream(upstream.address, error);
         if progress.is_some_and(|progress| progress.has_failed()) {
             return failed(ProxyError::BrokenRequest, Outcome::Final, None);
@@ -125,7 +125,7 @@ impl ReverseProxy {
         let started = Instant::now();
         let mut index = upstreams.iter().position(|upstream| !has_failed(upstream)).unwrap_or(0);
         let mut attempts = Attempts::default();
-        let mut may_be_processed = false;
+        let mut has_broken = false;
         // Listed only after a failure, to save an allocation.
         let mut untried: Option<Vec<usize>> = None;
 
@@ -145,7 +145,7 @@ impl ReverseProxy {
             };
 
             attempts.record(failure.outcome);
-            may_be_processed |= !matches!(failure.outcome, Outcome::Unreachable | Outcome::Unprocessed);
+            has_broken |= matches!(failure.outcome, Outcome::Broken { .. });
             let others =
                 untried.get_or_insert_with(|| (0..upstreams.len()).filter(|other| *other != index).collect());
             let decision = decide(&Situation {
@@ -170,7 +170,7 @@ impl ReverseProxy {
             match decision {
                 Decision::Stop => return Err(failure),
                 Decision::Exhausted => {
-                    return Err(Failure { request: Some(again), may_be_processed, ..failure });
+                    return Err(Failure { request: Some(again), has_broken, ..failure });
                 }
                 Decision::SameServer { pause } if pause.is_zero() => {}
                 Decision::SameServer { pause } => Box::pin(sleep(pause)).await,
@@ -198,7 +198,7 @@ impl ReverseProxy {
                 self.http2_pool(delivery).retire(upstream);
                 let error = UpstreamError::from(io::Error::from(ErrorKind::HostUnreachable));
                 let error = ProxyError::Upstream(upstream.address, error);
-                Err(Failure { error, outcome: Outcome::HostLost, request: None, may_be_processed: false })
+                Err(Failure { error, outcome: Outcome::HostLost, request: None, has_broken: false })
             }
         }
     }
@@ -215,7 +215,7 @@ impl ReverseProxy {
             error: ProxyError::Upstream(upstream.address, error),
             outcome: Outcome::Unreachable,
             request: Some(request),
-            may_be_processed: false,
+            has_broken: false,
         };
         let open = upstream.load.as_ref().map(|load| load.begin());
         if upstream.load.as_ref().is_some_and(|load| load.is_closed()) {

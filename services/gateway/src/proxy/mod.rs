@@ -88,8 +88,8 @@ struct Prepared {
     is_http2: bool,
     private: Option<Arc<PrivatePool>>,
     failover: Option<Failover>,
-    /// Whether a server that is gone may have processed it. It may be what ends them, so it is handed back only once.
-    may_be_processed: bool,
+    /// Whether a server has exited while it had the request. That may be the cause, so it is then handed back only once.
+    has_broken: bool,
 }
 
 impl Unsent {
@@ -204,7 +204,7 @@ impl ReverseProxy {
             Unsent::New(request) => self.prepare(request, first, connection, client),
             Unsent::Returned(returned) => Ok(returned.prepared),
         };
-        let Prepared { request, upgrade, is_http2, private, failover, may_be_processed } = match prepared {
+        let Prepared { request, upgrade, is_http2, private, failover, has_broken } = match prepared {
             Ok(prepared) => prepared,
             Err(error) => return Ok(self.fail(error)),
         };
@@ -220,15 +220,13 @@ impl ReverseProxy {
                 standing: Some(standing),
             };
             match self.send_to_any(request, upstreams, delivery).await {
-                Err(failure)
-                    if failure.is_server_gone() && !(may_be_processed && failure.may_be_processed) =>
-                {
-                    let may_be_processed = may_be_processed || failure.may_be_processed;
+                Err(failure) if failure.is_server_gone() && !(has_broken && failure.has_broken) => {
+                    let has_broken = has_broken || failure.has_broken;
                     let Failure { error, request: Some(request), .. } = failure else {
                         return Ok(self.fail(failure.error));
                     };
                     let prepared =
-                        Prepared { request, upgrade, is_http2, private, failover: None, may_be_processed };
+                        Prepared { request, upgrade, is_http2, private, failover: None, has_broken };
                     return Err(Unsent::Returned(Box::new(Returned { prepared, error })));
                 }
                 sent => sent.map_err(|failure| failure.error),
@@ -317,6 +315,6 @@ impl ReverseProxy {
         }
 
         let failover = head.extensions.remove();
-        Ok(Prepared { request, upgrade, is_http2, private, failover, may_be_processed: false })
+        Ok(Prepared { request, upgrade, is_http2, private, failover, has_broken: false })
     }
 }

@@ -282,6 +282,7 @@ impl TableBuilder {
             claims.add(&app.claimant(), &app.seniorities, app_claims);
             let app_instances = std::mem::take(&mut instances.present);
             app.outages.observe_instances(app_instances.len(), now);
+            app.outages.observe_stand_in(app_instances.values().any(|instance| instance.is_read_only), now);
             upstreams.push((app.workload.clone(), app_instances.values().cloned().collect()));
             self.instances.extend(app_instances);
         }
