@@ -22,6 +22,8 @@ use super::state::{Goal, InstanceState, State, Timer, View, instances_and_stand_
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// How often an app looks whether its dependencies serve.
 const DEPENDENCY_INTERVAL: Duration = Duration::from_millis(250);
+/// How long the instances of a host that answers again don't count. If it has rebooted, their end is reported within this time.
+const RETURN_GRACE: Duration = Duration::from_millis(800);
 /// How long a replacement may find no room before the stand-ins give up theirs.
 const YIELD_AFTER: Duration = Duration::from_secs(2);
 
@@ -32,6 +34,8 @@ pub(super) struct StandIns {
     /// The number of stand-ins that wait for an offer.
     pub wanted: BTreeMap<PathId, u32>,
     retry_at: BTreeMap<PathId, Instant>,
+    /// The end of the [`RETURN_GRACE`] of an app.
+    doubted_until: BTreeMap<PathId, Instant>,
 }
 
 pub(super) fn stand_ins_of<'a>(
@@ -90,15 +94,24 @@ impl Spec {
 }
 
 impl State {
-    pub(super) fn set_dead_hosts(&mut self, dead_hosts: BTreeSet<AgentId>) {
+    pub(super) fn set_dead_hosts(&mut self, now: Moment, dead_hosts: BTreeSet<AgentId>) {
         let changed = &dead_hosts ^ &self.stand_ins.dead_hosts;
         if changed.is_empty() {
             return;
         }
 
-        let affected =
-            self.instances.iter().filter(|(_, instance)| changed.contains(&instance.record.agent.id));
-        self.dirty.extend(affected.map(|(id, _)| id.app.clone()));
+        self.stand_ins.doubted_until.retain(|_, until| now < *until);
+        for (id, instance) in self.instances.iter() {
+            let agent = &instance.record.agent.id;
+            if !changed.contains(agent) {
+                continue;
+            }
+
+            self.dirty.insert(id.app.clone());
+            if !dead_hosts.contains(agent) {
+                self.stand_ins.doubted_until.insert(id.app.clone(), now + RETURN_GRACE);
+            }
+        }
         self.stand_ins.dead_hosts = dead_hosts;
     }
 
@@ -169,7 +182,15 @@ impl State {
             self.timers.insert((deadline, Timer::ReconcileApp(id.clone())));
         }
 
-        let live = instances_of(&self.instances, id).filter(|(_, instance)| self.is_live(instance)).count();
+        let mut live =
+            instances_of(&self.instances, id).filter(|(_, instance)| self.is_live(instance)).count();
+        if let Some(&until) = self.stand_ins.doubted_until.get(id)
+            && now < until
+        {
+            self.timers.insert((until, Timer::ReconcileApp(id.clone())));
+            live = 0;
+        }
+
         let count = goal.count.number().unwrap_or_default().saturating_sub(app.record.exits.finished());
         count.saturating_sub(u32::try_from(live).unwrap_or(u32::MAX))
     }

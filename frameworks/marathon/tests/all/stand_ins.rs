@@ -133,8 +133,20 @@ fn it_is_no_task_of_its_app_and_stops_when_the_host_answers() {
     assert!(explanation.contains("A stand-in on a1.example.org serves GET and HEAD"), "{explanation}");
 
     let mut effects = set_dead(&mut scheduler, &[]);
-    effects.extend(scheduler.wait(10));
+    effects.extend([1, 10].into_iter().flat_map(|seconds| scheduler.wait(seconds)));
     assert_eq!(kills(&effects), [stand_in.id]);
+}
+
+#[test]
+fn it_serves_on_if_the_host_has_rebooted() {
+    let (mut scheduler, original) = dead(&site());
+    let stand_in = run_on(&mut scheduler, 1).remove(0);
+
+    set_dead(&mut scheduler, &[]);
+    scheduler.report(&original.id, TaskState::Gone);
+    scheduler.wait(1);
+
+    assert!(!scheduler.stored.instances[&stand_in.id].is_stopping());
 }
 
 #[test]
@@ -197,7 +209,7 @@ fn a_new_leader_neither_doubles_nor_orphans_it() {
     assert!(kills(&effects).is_empty() && run_on(&mut next, 2).is_empty());
 
     let mut effects = set_dead(&mut next, &[]);
-    effects.extend(next.wait(10));
+    effects.extend([1, 10].into_iter().flat_map(|seconds| next.wait(seconds)));
     assert_eq!(kills(&effects), [stand_in.id]);
 }
 

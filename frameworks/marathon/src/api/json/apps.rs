@@ -33,7 +33,7 @@ pub struct Embed {
     pub pulls: bool,
     /// Only for tepui's clients, since others fail on unknown keys.
     pub progress: bool,
-    /// The progress, if instances have finished.
+    /// The progress, if instances have finished or have stand-ins.
     pub exits: bool,
 }
 
@@ -195,8 +195,12 @@ impl View {
     }
 
     fn app_status(&self, now: Moment, id: &PathId, app: &AppState, goal: &Goal, embed: Embed) -> AppStatus {
-        let shows_progress = embed.progress
-            || (embed.exits && (app.record.exits.finished() > 0 || app.record.rolled_back.is_some()));
+        let is_unusual = || {
+            app.record.exits.finished() > 0
+                || app.record.rolled_back.is_some()
+                || self.stand_ins_of(id).next().is_some()
+        };
+        let shows_progress = embed.progress || (embed.exits && is_unusual());
         let failure = if embed.last_task_failure { app.last_failure.as_ref() } else { None };
         let deployments = app.record.rollout.iter().map(|rollout| json!({"id": rollout.deployment}));
         AppStatus {

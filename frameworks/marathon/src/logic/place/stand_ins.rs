@@ -57,6 +57,7 @@ impl State {
             choose_resources(available, &goal.spec, &self.settings, &self.published_ports, &mut self.random)?;
         candidate.take(&resources)?;
 
+        tracing::info!(app = %id, host = candidate.offer.agent.host, "starting a stand-in for a dead host");
         let addresses = BTreeMap::new();
         let allocation = Allocation {
             resources,

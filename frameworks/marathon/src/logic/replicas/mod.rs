@@ -209,7 +209,7 @@ impl State {
             self.dirty.extend(self.apps.keys().cloned());
         }
 
-        self.set_dead_hosts(update.dead_hosts);
+        self.set_dead_hosts(now, update.dead_hosts);
         for key in update.removed {
             let app = PathId::new(&key.app);
             if let Some(old) = self.replicas.remove(&app, &key) {

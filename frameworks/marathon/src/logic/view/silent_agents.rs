@@ -39,9 +39,13 @@ impl View {
         hosts.dedup();
         let more = if hosts.len() > MAX_HOSTS { " and other hosts" } else { "" };
         hosts.truncate(MAX_HOSTS);
+        let stand_in = self.progress_of_stand_ins(app).pop();
+        let stand_in =
+            stand_in.map(|stand_in| format!("; a stand-in on {} {}", stand_in.host, stand_in.describe()));
         format!(
-            "the state of {instances} is unknown: no response from the agent on {}{more}",
-            hosts.join(", ")
+            "the state of {instances} is unknown: no response from the agent on {}{more}{}",
+            hosts.join(", "),
+            stand_in.unwrap_or_default()
         )
     }
 

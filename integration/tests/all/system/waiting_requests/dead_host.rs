@@ -55,6 +55,7 @@ fn a_stand_in_serves_reads_and_leaves_the_original_its_writes() {
     let page = list.send();
     assert_eq!((page.status, page.text.trim()), (200, "1"), "the stand-in has no entries");
     assert!(user.run("tepui compose ps").contains("Stand-in that serves GET and HEAD"));
+    site.wait_for("tepui app explain web", |output| output.stdout.contains("stand-in on"));
 
     site.network.heal();
     eventually("the stand-in has stopped", || (!runs_app(other)).then_some(()));
