@@ -81,7 +81,8 @@ where
         };
 
         let is_last = body.is_end_stream();
-        if !data.is_empty() {
+        // Waiting only keeps further chunks out of h2's buffer, and most responses have none.
+        if !is_last && !data.is_empty() {
             poll_fn(|cx| poll_room(stream, cx)).await?;
         }
         if is_last || !data.is_empty() {

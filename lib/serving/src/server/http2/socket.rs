@@ -16,6 +16,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 const READ_PER_TURN: usize = 64 << 10;
 /// Bytes from which the output is sent in the middle of a turn. With another frame it still fits into rustls' buffer.
 const MAX_OUTPUT: usize = 47 << 10;
+/// Spares the output the copies of growing.
+const OUTPUT_CAPACITY: usize = 64 << 10;
 
 /// Clones are the same socket.
 pub(super) struct TurnSocket<S>(Arc<Mutex<Turn<S>>>);
@@ -98,8 +100,11 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for TurnSocket<S> {
             ready!(turn.poll_send(cx))?;
         }
 
+        if turn.output.is_empty() {
+            turn.output.reserve(OUTPUT_CAPACITY);
+        }
+
         let length = parts.iter().map(|part| part.len()).sum();
-        turn.output.reserve(length);
         parts.iter().for_each(|part| turn.output.extend_from_slice(part));
         Poll::Ready(Ok(length))
     }
