@@ -490,6 +490,7 @@ fn flags_in_the_documents_exist() {
             "pull_first",
             "restart_window",
             "service_ports",
+            "stand_in",
             "update_",
         ];
         let variables = variables.filter(|name| !labels.iter().any(|label| name.starts_with(label)));

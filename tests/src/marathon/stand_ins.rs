@@ -14,7 +14,7 @@ use super::Simulation;
 use super::replicas::as_service;
 use crate::framework::FrameworkEvent;
 use crate::framework::simulation::{self, Simulation as _};
-use crate::world::World;
+use crate::world::{SimEvent, World};
 
 const DATABASE: &str = "/back/1";
 const SITE: &str = "/front/3";
@@ -23,8 +23,8 @@ const SECOND: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Covers the verdict, slow messages, and a container's start.
 const STAND_IN_DEADLINE: Duration = Duration::from_secs(50);
-/// Longer than the time in which two wrong verdicts make a host unstable.
-const CALM: Duration = Duration::from_secs(610);
+/// Covers the rest of a pause, and the time in which two wrong verdicts make a host unstable.
+const CALM: Duration = Duration::from_secs(700);
 
 type Check = Result<(), String>;
 
@@ -215,8 +215,11 @@ impl StandIns {
                 return Ok(1..=2);
             }
             Episode::PowerCut => {
-                self.outage(host, 55 * SECOND)?;
+                self.sim.world.pause_host(host, 30 * SECOND);
+                self.watch(30 * SECOND)?;
                 self.sim.world.reboot_host(host);
+                // Otherwise it may come after the agent is lost.
+                self.sim.world.after(SECOND, SimEvent::AgentStarts(host));
                 return Ok(1..=1);
             }
             Episode::Death => {
