@@ -144,7 +144,7 @@ fn it_serves_on_if_the_host_has_rebooted() {
 
     set_dead(&mut scheduler, &[]);
     scheduler.report(&original.id, TaskState::Gone);
-    scheduler.wait(1);
+    assert_eq!(offer(&mut scheduler, 0, PLENTY).len(), 1);
 
     assert!(!scheduler.stored.instances[&stand_in.id].is_stopping());
 }
