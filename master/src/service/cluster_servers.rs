@@ -103,6 +103,10 @@ async fn find_hosts(about: &ServerInfo, session: Option<&Session>) -> Option<BTr
         let masters = timeout(LOOKUP_TIMEOUT, session.candidate_addresses()).await.ok()?.ok()?;
         names.extend(masters.into_iter().map(|master| master.address.host));
     }
+    // ZooKeeper no longer lists a server that has died.
+    if let Some(servers) = &about.config.servers {
+        names.extend(servers.borrow().iter().map(ToString::to_string));
+    }
     if let Some(url) = &about.config.zk {
         let servers = url.servers();
         names.extend(servers.split(',').filter_map(|server| Some(server.parse::<HostPort>().ok()?.host)));
