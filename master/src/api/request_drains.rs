@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{Api, HttpRequest, HttpResult, empty, json_response, not_allowed};
 
-/// A gateway that hasn't sent its next report within this time is no longer waited for.
+/// Drains stop waiting for a gateway that hasn't sent its next report within this time.
 const RENEWAL_TIME: Duration = Duration::from_secs(2);
 /// Interval at which a drain looks for such gateways.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);

@@ -216,7 +216,7 @@ fn scheduled_row(row: Row, history: &History, is_stopped: bool) -> Row {
     Row { id: String::new(), state: "created", status, last_exit: None, ..row }
 }
 
-/// A row for each stand-in of an app. It has no number, since it is no replica.
+/// A row for each stand-in of an app. It has no number, since it is not a replica.
 fn stand_in_rows(scope: &Scope, app: &WithJson<App>) -> Vec<Row> {
     let base = Row::new(scope, &app.id, app.image());
     let rows = app.progress.stand_ins.iter().map(|stand_in| Row {

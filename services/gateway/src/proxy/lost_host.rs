@@ -22,7 +22,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// What a request can expect if it gives up on its upstream server, least first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Standing {
-    /// There is no other, and its host may only be paused.
+    /// The route has no other instance, and its host may only be paused.
     Needed,
     /// Another one could take the request.
     Replaceable,

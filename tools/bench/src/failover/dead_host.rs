@@ -1,5 +1,5 @@
 //! The time from a host's power cut until its site answers from another host, with default settings and a stored image. Three
-//! hosts are each server and agent, and each case has a new cluster. Visitors send GETs to a surviving host all the time.
+//! hosts are each server and agent, and each case has a new cluster. Clients send GETs to a surviving host all the time.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -18,9 +18,9 @@ use crate::figures::Figures;
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(180);
 pub(super) const COMMAND: &str = "/usr/sbin/nginx -e stderr -c /nginx.conf";
-const VISITORS: usize = 4;
+const CLIENTS: usize = 4;
 const VISIT_INTERVAL: Duration = Duration::from_millis(50);
-/// How long the visitors go on before the cut and after the first answer.
+/// How long the clients go on before the cut and after the first answer.
 const MARGIN: Duration = Duration::from_secs(3);
 /// It keeps the gateway's connections open.
 const NGINX: &str = "daemon off; master_process off; user root root; pid /tmp/pid; events {}
@@ -98,7 +98,7 @@ fn measure(figures: &mut Figures, case: &Case) -> Result<()> {
     within(TIMEOUT, "the site answers", || visit(ingress).is_success.then_some(()));
     ensure!(roles_of(&user, &victim)? == roles, "a leader has changed during the setup");
 
-    let (death, visits) = with_visitors(ingress, || {
+    let (death, visits) = with_clients(ingress, || {
         pause(MARGIN);
         let death = cut_off(&victim.network);
         drop(victim);
@@ -124,7 +124,7 @@ fn measure(figures: &mut Figures, case: &Case) -> Result<()> {
     Ok(())
 }
 
-/// The visitors' pace is part of the load.
+/// The clients' pace is part of the load.
 #[allow(clippy::disallowed_methods)]
 fn pause(duration: Duration) {
     thread::sleep(duration);
@@ -136,10 +136,10 @@ fn visit(ingress: SocketAddr) -> Visit {
     Visit { start, end: Instant::now(), is_success: reply.is_ok_and(|reply| reply.status == 200) }
 }
 
-fn with_visitors<T>(ingress: SocketAddr, action: impl FnOnce() -> T) -> Result<(T, Vec<Visit>)> {
+fn with_clients<T>(ingress: SocketAddr, action: impl FnOnce() -> T) -> Result<(T, Vec<Visit>)> {
     let is_over = AtomicBool::new(false);
     let deadline = Instant::now() + TIMEOUT;
-    let visitor = || {
+    let client = || {
         let mut visits = Vec::new();
         while !is_over.load(Ordering::Relaxed) && Instant::now() < deadline {
             visits.push(visit(ingress));
@@ -149,13 +149,13 @@ fn with_visitors<T>(ingress: SocketAddr, action: impl FnOnce() -> T) -> Result<(
     };
 
     thread::scope(|scope| {
-        let visitors: Vec<_> = (0..VISITORS).map(|_| scope.spawn(visitor)).collect();
+        let clients: Vec<_> = (0..CLIENTS).map(|_| scope.spawn(client)).collect();
         let result = action();
         is_over.store(true, Ordering::Relaxed);
 
         let mut visits = Vec::new();
-        for visitor in visitors {
-            visits.extend(visitor.join().map_err(|_| anyhow!("a visitor has failed"))?);
+        for client in clients {
+            visits.extend(client.join().map_err(|_| anyhow!("a client has failed"))?);
         }
         Ok((result, visits))
     })

@@ -1,4 +1,4 @@
-//! The host of a site with one replica and no volume is silent, paused and dead, while visitors read and write.
+//! The host of a site with one replica and no volume is silent, paused and dead, while clients read and write.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! The app `guest_book.py`, and its visitors in `guests.js`.
+//! The app `guest_book.py`, and its clients in `guests.js`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -84,7 +84,7 @@ pub(super) fn wait_for_entries(user: &FreshHost, server: Ipv4Addr) -> Https {
     list
 }
 
-/// With a path, the visitors only get and post that.
+/// With a path, the clients only get and post that.
 pub(super) fn start_guests(user: &FreshHost, server: Ipv4Addr, path: Option<&str>) -> ThirdPartyClient {
     let mut node = pdeathsig_command("node");
     node.arg(script("js/guests.js")).args([&server.to_string(), HOST_NAME]);
