@@ -3,8 +3,8 @@
 //! The scheduler asks the master, which holds that request. Gateways follow the master's list of such tasks, close them to new
 //! requests, and report when their open ones have finished. Nothing is stored: a lost message costs the timeout.
 
+use core::net::SocketAddr;
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};

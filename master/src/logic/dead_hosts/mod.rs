@@ -6,8 +6,8 @@
 //!
 //! For example, a host loses power at second 0, right after a heartbeat. The next is overdue at 3.5, and the host is dead at 6.5.
 
+use core::net::{IpAddr, SocketAddr};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use model::problems::{Problem, ProblemKind, Subject};

@@ -1,3 +1,5 @@
+//! Verdicts on hosts that are dead, paused or only slow.
+
 use std::collections::VecDeque;
 
 use model::Moment;
