@@ -86,10 +86,16 @@ pub(crate) async fn lead<S: Service>(
 
     let result = loop {
         let mut leadership = context.contender.contend(context.candidate.clone());
-        let mut term = pin!(next_term(&context, &mut leadership));
+        let term = tokio::select! {
+            term = elected(&mut leadership) => term,
+            _ = &mut stop => break Ok(()),
+        };
+        let Some(term) = term else { break Err(SchedulerError::Stopped("leader election")) };
+
+        let mut leading = pin!(lead_term(&context, &term, &mut leadership));
         let end = tokio::select! {
-            end = &mut term => end,
-            _ = &mut stop => break finish::<S>(&context.state, term).await,
+            end = &mut leading => end,
+            _ = &mut stop => break finish::<S>(&context.state, leading).await,
         };
 
         context.state.send_replace(LeadershipState::Standby);
@@ -98,6 +104,10 @@ pub(crate) async fn lead<S: Service>(
             TermEnd::Lost(why) => tracing::warn!(why, "lost leadership; rejoining the election"),
         }
 
+        // A lease also expires while ZooKeeper elects. Withdrawing then would put this process behind a dead host's candidate.
+        if !term.lease.holds() {
+            continue;
+        }
         context.contender.withdraw().await;
         tokio::select! {
             () = tokio::time::sleep(CONTEND_AGAIN_DELAY) => {}
@@ -123,14 +133,18 @@ async fn finish<S: Service>(
     }
 }
 
-/// Waits until this process is elected, and leads until its term is over.
-async fn next_term<S: Service>(
+/// Waits until this process is elected. Returns none if the election has stopped.
+async fn elected(leadership: &mut watch::Receiver<Leadership>) -> Option<LeaderTerm> {
+    let holds = |now: &Leadership| now.term().is_some_and(|term| term.lease.holds());
+    leadership.wait_for(holds).await.ok()?.term().cloned()
+}
+
+/// Leads until the term is over.
+async fn lead_term<S: Service>(
     context: &LeaderContext<S>,
+    term: &LeaderTerm,
     leadership: &mut watch::Receiver<Leadership>,
 ) -> TermEnd {
-    let holds = |now: &Leadership| now.term().is_some_and(|term| term.lease.holds());
-    let won = leadership.wait_for(holds).await.ok().and_then(|won| won.term().cloned());
-    let Some(term) = won else { return TermEnd::Failed(SchedulerError::Stopped("leader election")) };
     context.state.send_replace(LeadershipState::Elected);
     let lost = async {
         let is_over = |now: &Leadership| now.term().is_none_or(|now| !now.lease.is(&term.lease));
@@ -141,7 +155,7 @@ async fn next_term<S: Service>(
         }
     };
     tokio::select! {
-        end = run_term(context, &term) => end,
+        end = run_term(context, term) => end,
         () = lost => TermEnd::Lost("it is no longer elected".to_owned()),
     }
 }

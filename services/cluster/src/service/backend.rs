@@ -129,8 +129,12 @@ async fn contend(handle: &Handle, election: &ZooKeeper, stop: watch::Receiver<bo
             }
             Err(error) => return error,
         }
-        election.withdraw().await;
-        tokio::time::sleep(CONTEND_AGAIN_DELAY).await;
+
+        // After an expired lease it keeps its place, ahead of a dead host's candidate.
+        if lease.holds() {
+            election.withdraw().await;
+            tokio::time::sleep(CONTEND_AGAIN_DELAY).await;
+        }
     }
 }
 
