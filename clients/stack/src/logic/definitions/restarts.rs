@@ -102,7 +102,6 @@ pub fn restart_if_unchanged(plan: &mut Plan, index: usize, deployed: &Definition
             || ["constraints", "dependencies"].iter().any(|list| field.starts_with(list))
             || field.contains(STARTED_LABEL)
             || field == RESTART_FIELD
-            || super::single_run::is_policy_switch(change)
             || edited.contains(field)
     };
     if changes.iter().all(keeps_container) {

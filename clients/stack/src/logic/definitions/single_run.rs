@@ -7,7 +7,6 @@ use api::labels::RESTART_LABEL;
 use compose::Project;
 use compose::stack::Stack;
 use compose::translate::ids;
-use model::overview::FieldChange;
 
 use crate::logic::planner::facts::{Facts, Step};
 
@@ -52,12 +51,4 @@ impl Decisive {
         }
         Ok(())
     }
-}
-
-/// Whether a change only sets or restores the policy, which must not cost a container its files.
-pub fn is_policy_switch(change: &FieldChange) -> bool {
-    change.field.contains(RESTART_LABEL)
-        && [&change.old, &change.new]
-            .iter()
-            .all(|policy| matches!(policy.as_str(), Some(DEFAULT_POLICY | NO_RESTART)))
 }

@@ -119,6 +119,27 @@ fn edit_new_image_other_definition_or_other_rights_replace_a_service() {
 }
 
 #[test]
+fn edit_of_the_restart_policy_discards_the_files_and_a_flag_that_switches_it_does_not() {
+    let cluster = || {
+        let mut cluster = Cluster::running(WEB);
+        cluster.marathon = |_: &DryRun| {
+            let change = json!({"field": "labels.TEPUI_RESTART", "old": "on-failure", "new": "no"});
+            let diff = Diff {
+                changes: Some(vec![view(&change)]),
+                restart_keeps_roots: Some(true),
+                ..Diff::default()
+            };
+            let workloads = Ok(StackDiff { apps: vec![diff], ..StackDiff::default() });
+            Ok::<_, DiskFull>(Replies { workloads, jobs: Vec::new() })
+        };
+        cluster
+    };
+
+    assert!(!up_keeps_files(cluster(), &WEB.replace("image:", "restart: 'no', image:")));
+    assert!(up_keeps_files(cluster(), WEB));
+}
+
+#[test]
 fn service_without_a_hash_keeps_its_files_if_its_digest_is_the_same() {
     assert!(up_keeps_files(without_hash(), EDITED));
 
