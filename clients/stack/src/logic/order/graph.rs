@@ -104,6 +104,12 @@ impl Graph {
 
     /// Makes `dependent` wait for a check, and returns the id of that.
     fn add_check(&mut self, dependent: &str, check: Check, is_excused: bool) -> String {
+        let id = self.insert_check(check, is_excused);
+        self.add_need(dependent, id.clone(), true);
+        id
+    }
+
+    fn insert_check(&mut self, check: Check, is_excused: bool) -> String {
         let id = match &check {
             Check::Idle(job) => format!("the earlier run of {}", job.id()),
             Check::Recovered(app, wait) => format!("{app} is {wait:?}"),
@@ -114,11 +120,13 @@ impl Graph {
             ..Service::default()
         });
         self.checks.insert(id.clone(), check);
-
-        if let Some(service) = self.services.get_mut(dependent) {
-            service.needs.push(Need { id: id.clone(), condition: Condition::Ready, is_required: true });
-        }
         id
+    }
+
+    fn add_need(&mut self, dependent: &str, id: String, is_required: bool) {
+        if let Some(service) = self.services.get_mut(dependent) {
+            service.needs.push(Need { id, condition: Condition::Ready, is_required });
+        }
     }
 
     fn work(&self, id: &str) -> Work {
@@ -155,7 +163,7 @@ impl Graph {
 
     /// Makes new versions and jobs wait until the broken apps work on which they depend, also through others.
     fn add_recoveries(&mut self, plan: &Plan, live: &BTreeMap<&str, &App>, wait: Wait, reruns: bool) {
-        let mut blocked = BTreeSet::new();
+        let mut blocked = self.add_optional_recoveries(plan, live, wait);
         for (object, action) in plan.steps() {
             if self.work(&object.id) == Work::Nothing || !needs_dependencies(object, action, reruns) {
                 continue;
@@ -183,6 +191,37 @@ impl Graph {
             }
         }
         self.delay_recoveries(plan, &blocked);
+    }
+
+    /// Makes services wait for the health of the broken apps that they don't require, and returns those services.
+    fn add_optional_recoveries<'a>(
+        &mut self,
+        plan: &'a Plan,
+        live: &BTreeMap<&str, &App>,
+        wait: Wait,
+    ) -> BTreeSet<&'a str> {
+        let is_awaited = |need: &&Need| {
+            !need.is_required
+                && need.condition == Condition::Ready
+                && plan.broken.excused.contains(&need.id)
+                && live.contains_key(need.id.as_str())
+                && !plan.skipped.contains(&need.id)
+        };
+
+        let mut waiting = BTreeSet::new();
+        for (dependent, needs) in &plan.stack.needs {
+            if self.work(dependent) == Work::Nothing || plan.is_rollback {
+                continue;
+            }
+            for need in needs.iter().filter(is_awaited) {
+                let check = Check::Recovered(need.id.clone(), wait.max(Wait::Healthy));
+                let id = self.insert_check(check, true);
+                self.services.entry(id.clone()).and_modify(|check| check.is_optional = true);
+                self.add_need(dependent, id, false);
+                waiting.insert(dependent.as_str());
+            }
+        }
+        waiting
     }
 
     /// Puts each check of a broken app after the changes that may repair it, unless those are `blocked` by such a check.

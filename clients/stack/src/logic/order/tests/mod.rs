@@ -282,6 +282,26 @@ fn an_optional_dependency_is_awaited_and_may_fail() {
 }
 
 #[test]
+fn an_optional_dependency_that_had_exited_is_awaited_too() {
+    let deployed = [workload("/shop/app", &[]), workload("/shop/search", &[])];
+    let mut plan = plan(&deployed, &["/shop/app optional /shop/search"], &["/shop/search"]);
+    plan.broken.ids.insert("/shop/search".to_owned());
+    plan.broken.excused = plan.broken.ids.clone();
+    let progress = client::AppProgress { finished: 1, is_server: true, ..Default::default() };
+    let live = [view(&json!({"id": "/shop/search", "instances": 1, "progress": progress}))];
+    let check = "/shop/search is Healthy";
+
+    for (failing, last) in
+        [("", "send /shop/app".to_owned()), (check, format!("tolerate {check}, send /shop/app"))]
+    {
+        let steps = trace(&plan, &live, &[failing]);
+
+        assert!(steps[steps.len() - 2].contains(&format!("run {check}")), "{steps:?}");
+        assert_eq!(steps.last(), Some(&last));
+    }
+}
+
+#[test]
 fn an_excused_failure_withholds_only_its_dependents() {
     let deployed =
         [workload("/shop/app", &[]), workload("/shop/web", &[]), workload("a", &[]), workload("b", &[])];
