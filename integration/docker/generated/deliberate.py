@@ -33,6 +33,13 @@ def project_for_docker(project: Project) -> Project:
     return project
 
 
+@listed_as("`restart`")
+def repeats_default_policy(project: Project, edit: Edit) -> bool:
+    """Whether an edit adds or removes the policy that Docker is given anyway, and so wouldn't see."""
+    after = project.edited(edit)
+    return after != project and project_for_docker(after) == project_for_docker(project)
+
+
 @listed_as("hooks")
 def with_skipped_hooks(project: Project, step: Step, journal: list[Entry]) -> list[Entry]:
     """Docker's journal, with the hooks that Compose doesn't run in this kind of step."""
@@ -234,7 +241,11 @@ def is_comparable(situation: Situation, step: Step) -> bool:
     if parts_shared_network(situation, step):
         return False
     if isinstance(step, Edit):
-        return not (refills_anonymous_volume(situation, step) or repeats_inherited_mount(situation, step))
+        return not (
+            refills_anonymous_volume(situation, step)
+            or repeats_inherited_mount(situation, step)
+            or repeats_default_policy(situation.project, step)
+        )
     return not isinstance(step, Command) or not (
         reports_failed_job(situation.project, step)
         or updates_dependencies(situation, step)

@@ -42,7 +42,8 @@ class Situation:
             created, started = self.created | added, self.started | added
             return replace(self, created=created, started=started, edited=self.edited - updated, jobs=jobs)
         if step.verb in ("start", "restart"):
-            return replace(self, started=self.started | (named & self.created))
+            reached = selection if step.verb == "start" else named
+            return replace(self, started=self.started | (reached & self.created))
         if step.verb == "down":
             return replace(
                 self, created=self.created - named, started=self.started - named, jobs=self.jobs - named
