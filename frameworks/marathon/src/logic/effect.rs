@@ -25,8 +25,8 @@ pub struct Launch {
     pub resources: Resources,
     /// Whether the app's top-level group gives its own role to its apps.
     pub enforces_role: bool,
-    /// Whether a lost instance still has the usual address of its replica, so that waiting for it is useless.
-    pub is_address_lost: bool,
+    /// The replica that it replaces or stands in for, if that still has its usual address on a dead host.
+    pub lost_replica: Option<u32>,
     /// Whether the app is to have more than one instance.
     pub has_peers: bool,
     /// The oldest version of the app that is still known.

@@ -1,7 +1,7 @@
 //! Starts a *stand-in* for each instance of a stateless site whose hosts are all dead, and stops it once the site serves again.
 //!
 //! A dead host may only be paused, so a stand-in must be harmless. It doesn't count for its app: [`instances_of`] leaves it out,
-//! and it has no number, record, kept root or usual address. So the original returns, restarts on its files or is replaced just as
+//! and it has no number, record, kept root or stable address. So the original returns, restarts on its files or is replaced just as
 //! without one. What a stand-in stores is discarded, so it takes only reads, unless its app's copies are interchangeable.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,11 +61,7 @@ impl Goal {
         let spec = &*self.spec;
         let options = spec.options();
         let count = self.count.number()?;
-        if spec.is_pod()
-            || spec.has_host_data()
-            || spec.has_chosen_addresses()
-            || spec.network_owner().is_some()
-        {
+        if spec.obstacle_to_stand_ins().is_some() {
             return None;
         }
         if let Some(is_allowed) = options.stand_in {
@@ -81,6 +77,21 @@ impl Goal {
 }
 
 impl Spec {
+    /// What it has that no second instance could share, whatever its label says.
+    pub(crate) fn obstacle_to_stand_ins(&self) -> Option<&'static str> {
+        if self.is_pod() {
+            Some("a pod")
+        } else if self.has_host_data() {
+            Some("an app with a volume or a bind mount")
+        } else if self.has_chosen_addresses() {
+            Some("an app with a static address")
+        } else if self.network_owner().is_some() {
+            Some("an app in another's network namespace")
+        } else {
+            None
+        }
+    }
+
     /// Whether the user has said anything against a second copy, or has chosen when one may start.
     fn forbids_copies(&self) -> bool {
         let strategy = &self.upgrade_strategy;
@@ -250,8 +261,14 @@ impl State {
     }
 
     /// Its exit says nothing about the app, so it causes no backoff and fails no deployment.
-    pub(super) fn on_stand_in_end(&mut self, now: Moment, id: &InstanceId, instance: &InstanceState) {
-        if !instance.record.is_stopping() {
+    pub(super) fn on_stand_in_end(
+        &mut self,
+        now: Moment,
+        id: &InstanceId,
+        instance: &InstanceState,
+        has_exited: bool,
+    ) {
+        if has_exited && !instance.record.is_stopping() {
             self.stand_ins.retry_at.insert(id.app.clone(), now + RETRY_PAUSE);
         }
     }

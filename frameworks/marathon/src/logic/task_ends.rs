@@ -62,7 +62,7 @@ impl State {
         }
 
         if instance.record.stand_in.is_some() {
-            return self.on_stand_in_end(now, id, &instance);
+            return self.on_stand_in_end(now, id, &instance, has_exited);
         }
 
         // The agent killed the task because its health check failed.

@@ -1,7 +1,7 @@
 //! Converts a task's container to Mesos' messages: volumes, networks and ports.
 
 use model::endpoints::{FIREWALLED_PORTS_LABEL, INTERNAL_PORTS_LABEL, LOCAL_PORTS_LABEL};
-use model::networks::USUAL_ADDRESS;
+use model::networks::{LOST_ADDRESS, USUAL_ADDRESS};
 use model::replicas::mounted_volume;
 use model::services::{INGRESS_ONLY_LABEL, PUBLISH_LABEL, Publication, STACK_LABEL};
 use scheduling::container::{DockerSettings, container_info};
@@ -190,12 +190,12 @@ fn network_info(launch: &Launch, network: &Network) -> v1::NetworkInfo {
     });
     // The address label is dropped, since it has the address of the app's first instance.
     let kept_labels = network.labels.iter().filter(|(key, _)| is_bridge || *key != IP_ADDRESS);
+    let key = if launch.lost_replica.is_some() { LOST_ADDRESS } else { USUAL_ADDRESS };
     let mut usual_address = None;
-    if let (Some(addresses), Some(replica)) = (network.replica_addresses(), launch.instance.replica)
-        && !launch.is_address_lost
+    if let (Some(addresses), Some(replica)) =
+        (network.replica_addresses(), launch.lost_replica.or(launch.instance.replica))
     {
-        usual_address =
-            addresses.of_replica(replica).map(|address| (USUAL_ADDRESS.to_owned(), address.to_string()));
+        usual_address = addresses.of_replica(replica).map(|address| (key.to_owned(), address.to_string()));
     }
     v1::NetworkInfo {
         name: if is_bridge { Some(BRIDGE_NAME.to_owned()) } else { network.name.clone() },

@@ -70,7 +70,7 @@ pub(crate) fn example_launch(app: &PathId, spec: &Spec, settings: &Arc<Settings>
         spec: SharedSpec::new(spec.clone()),
         resources: scalars.into_iter().map(|(name, amount)| Resource::scalar(name, amount)).collect(),
         enforces_role: false,
-        is_address_lost: false,
+        lost_replica: None,
         has_peers: false,
         first_version: Version::default(),
         added_routes: std::collections::BTreeMap::new(),

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use api::labels::INDIRECT_DEPENDENCIES_LABEL;
+use marathon::api::change::create_app;
 use marathon::logic::{Effect, Event, Launch, PathId, Settings};
 use model::endpoints::StandIn;
 use model::replicas::ReplicaUpdate;
 use model::{AgentId, TaskState};
 use serde_json::{Value, json};
 
-use crate::scheduler::{Scheduler, kills, launches};
+use crate::scheduler::{Scheduler, cluster, kills, launches};
 use crate::survivors::{announce, back_up};
 
 const PLENTY: &str = "cpus:8;mem:8000;disk:8000;ports:[31000-32000]";
@@ -76,7 +77,7 @@ fn only_a_stateless_site_gets_one_and_it_takes_writes_only_if_copies_are_interch
         (with_label("TEPUI_UPDATE_ORDER", "stop-first"), vec![]),
         (with_field("upgradeStrategy", stop_first), vec![]),
         (with_field("unreachableStrategy", json!("disabled")), vec![]),
-        (forced(with_field("container", mount("/srv"))), vec![]),
+        (with_field("container", mount("/srv")), vec![]),
     ] {
         let (mut scheduler, _) = dead(&app);
 
@@ -86,6 +87,29 @@ fn only_a_stateless_site_gets_one_and_it_takes_writes_only_if_copies_are_interch
         assert_eq!(kinds, expected, "{app}");
         assert!(run_on(&mut scheduler, 2).is_empty());
     }
+}
+
+#[test]
+fn the_label_is_refused_where_it_can_not_work() {
+    let mut app = with_label("TEPUI_STAND_IN", "true");
+    app["id"] = json!("/web");
+    app["container"] =
+        json!({"type": "MESOS", "volumes": [{"containerPath": "/srv", "hostPath": "/srv", "mode": "RO"}]});
+
+    let refusal = create_app(&Scheduler::new().view(), &cluster(), &app).map(drop).unwrap_err();
+
+    assert!(format!("{refusal:?}").contains("an app with a volume or a bind mount can"), "{refusal:?}");
+}
+
+#[test]
+fn it_is_explained_when_it_finds_no_room() {
+    let (mut scheduler, _) = dead(&site());
+    assert!(offer(&mut scheduler, 1, "cpus:8;mem:1").is_empty());
+
+    let explanation =
+        format!("{:?}", scheduler.view().explanation(scheduler.now, &PathId::new("/web"), false));
+
+    assert!(explanation.contains("A stand-in waits for room"), "{explanation}");
 }
 
 #[test]
@@ -211,6 +235,19 @@ fn a_new_leader_neither_doubles_nor_orphans_it() {
     let mut effects = set_dead(&mut next, &[]);
     effects.extend([1, 10].into_iter().flat_map(|seconds| next.wait(seconds)));
     assert_eq!(kills(&effects), [stand_in.id]);
+}
+
+#[test]
+fn one_that_a_former_leader_failed_to_launch_is_replaced_at_once() {
+    let (mut scheduler, original) = dead(&site());
+    let unsent = offer(&mut scheduler, 1, PLENTY).remove(0);
+
+    let mut next = scheduler.fail_over(Duration::ZERO);
+    set_dead(&mut next, &["a0"]);
+    next.report(&original.id, TaskState::Running);
+    next.report(&unsent.id, TaskState::Unknown);
+
+    assert_eq!(run_on(&mut next, 1).len(), 1);
 }
 
 #[test]

@@ -23,6 +23,8 @@ pub const IP_ADDRESS: &str = "ipAddress";
 pub const REPLICA_ADDRESSES: &str = "tepui.addresses";
 /// Label of a NetworkInfo with [`WantedInterface::usual`].
 pub const USUAL_ADDRESS: &str = "tepui.usual_address";
+/// Label of a NetworkInfo with [`WantedInterface::lost`].
+pub const LOST_ADDRESS: &str = "tepui.lost_address";
 /// Name of the bridge network, which every agent has by default. Mesos: that of its example for CNI.
 pub const BUILT_IN_NETWORK: &str = "mesos-bridge";
 /// Maximum number of interfaces of one container.
@@ -66,18 +68,21 @@ pub struct WantedInterface {
     pub address: Option<String>,
     /// The address that the container gets unless another one still has it.
     pub usual: Option<Ipv4Addr>,
+    /// In its place, if an instance on a dead host has that: the container gets another, and clients are redirected.
+    pub lost: Option<Ipv4Addr>,
 }
 
 impl WantedInterface {
     fn new(network: &str, info: &v1::NetworkInfo) -> WantedInterface {
         let mut labels = info.labels.iter().flat_map(|labels| &labels.labels);
         let interface = labels.find(|label| label.key == INTERFACE_NAME);
+        let address_in = |key| crate::services::label(info.labels.as_ref(), key)?.parse().ok();
         WantedInterface {
             network: network.to_owned(),
             interface: interface.map(|label| label.value.clone().unwrap_or_default()),
             address: info.ip_addresses.first().and_then(|address| address.ip_address.clone()),
-            usual: crate::services::label(info.labels.as_ref(), USUAL_ADDRESS)
-                .and_then(|text| text.parse().ok()),
+            usual: address_in(USUAL_ADDRESS),
+            lost: address_in(LOST_ADDRESS),
         }
     }
 }

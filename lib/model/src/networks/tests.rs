@@ -30,6 +30,7 @@ fn container(network: Option<DockerNetwork>, infos: Vec<v1::NetworkInfo>) -> v1:
 fn interface(network: &str, interface: Option<&str>, address: Option<&str>) -> WantedInterface {
     WantedInterface {
         usual: None,
+        lost: None,
         network: network.to_owned(),
         interface: interface.map(str::to_owned),
         address: address.map(str::to_owned),

@@ -94,8 +94,9 @@ fn interfaces(task: &Task) -> Vec<link::ServiceInterface> {
             .find_map(|address| address.ip_address().parse::<Ipv4Addr>().ok())
     };
     let is_sole = label(task.info.labels.as_ref(), SOLE_INSTANCE_LABEL).is_some();
-    let named_address =
-        |interface: &WantedInterface| interface.usual.or_else(|| interface.address.as_ref()?.parse().ok());
+    let named_address = |interface: &WantedInterface| {
+        interface.usual.or(interface.lost).or_else(|| interface.address.as_ref()?.parse().ok())
+    };
     let networks = wanted(task.info.container.as_deref()).into_iter().enumerate();
     let interfaces = networks.map(|(index, interface)| link::ServiceInterface {
         address: address_in(&interface.network).map_or(0, Ipv4Addr::to_bits),

@@ -82,8 +82,17 @@ fn check_command(app: &Field<'_>, spec: &Spec) {
 }
 
 pub(super) fn check_labels(app: &Field<'_>, spec: &Spec) {
-    if let Err((label, why)) = Options::read(&spec.labels) {
-        app.refuse_at(&format!("/labels/{label}"), &why);
+    let options = Options::read(&spec.labels);
+    if let Err((label, why)) = &options {
+        app.refuse_at(&format!("/labels/{label}"), why);
+    }
+    if options.is_ok_and(|options| options.stand_in == Some(true))
+        && let Some(obstacle) = spec.obstacle_to_stand_ins()
+    {
+        app.refuse_at(
+            &format!("/labels/{}", api::labels::STAND_IN_OPTION),
+            &format!("{obstacle} can't have a stand-in; remove the label"),
+        );
     }
     scheduling::check_port_variables(app, &spec.labels);
     let label = |name: &str| spec.labels.get(name).map(String::as_str).filter(|value| !value.is_empty());

@@ -540,8 +540,9 @@ impl State {
         let Allocation { resources, ports, addresses, reservation, replica, stand_in } = allocation;
         let awaited_ports =
             if stand_in.is_some() { Vec::new() } else { self.ports_to_await(app, &spec, &ports) };
-        let is_address_lost = instances_of(&self.instances, app)
-            .any(|(_, other)| other.is_given_up() && other.record.replica == replica);
+        let lost_replica = instances_of(&self.instances, app)
+            .find(|(_, other)| stand_in.is_some() || (other.is_given_up() && other.record.replica == replica))
+            .and_then(|(_, other)| other.record.replica);
         let record = Instance {
             config: goal.config,
             agent: offer.agent.clone(),
@@ -590,7 +591,7 @@ impl State {
             spec,
             resources,
             enforces_role,
-            is_address_lost,
+            lost_replica,
             has_peers: goal.count.number() != Some(1),
             first_version,
             first_config,

@@ -29,6 +29,7 @@ impl Network {
             interface,
             address: self.address_text().map(str::to_owned),
             usual: None,
+            lost: None,
         })
     }
 
@@ -95,6 +96,7 @@ mod tests {
             interface: Some("eth1".to_owned()),
             address: Some("10.0.0.5".to_owned()),
             usual: None,
+            lost: None,
         };
         assert_eq!(blue.wanted(), Some(wanted));
         assert_eq!(Network { mode: NetworkMode::Bridge, ..blue.clone() }.wanted(), None);
