@@ -16,7 +16,7 @@ use compose::Options;
 use stack::read::access::require_role;
 
 use super::project::Scope;
-use super::replica::{index_argument, replicas};
+use super::replica::{index_argument, is_stand_in, replicas};
 use super::services::Services;
 use super::{earlier_logs, redundant, services_argument, switch};
 use crate::logs::follow::{End, Source, follow, print_each};
@@ -188,6 +188,12 @@ fn replica_numbers(tasks: &[TaskOnAgent], running: &BTreeMap<&str, usize>) -> BT
     numbers
 }
 
+/// The name by which `ps` lists a task.
+fn replica_name(service: &str, task: &Task, number: usize) -> String {
+    let service = visible(service);
+    if is_stand_in(task) { format!("{service}-stand-in") } else { format!("{service}-{number}") }
+}
+
 impl StackLogs {
     /// The selected services' tasks that have a container, each with a line prefix such as `web-1 | `.
     fn started<'a>(&self, all_tasks: &'a [Task]) -> Vec<Started<'a>> {
@@ -209,13 +215,17 @@ impl StackLogs {
                     continue;
                 }
 
-                let name = format!("{}-{number}", visible(service));
-                let is_current =
-                    index.is_some() || current_terminated.is_some_and(|current| current.id == task.id);
+                let name = replica_name(service, task, number);
+                let is_current = index.is_some()
+                    || (is_stand_in(task) && !task.is_terminal())
+                    || current_terminated.is_some_and(|current| current.id == task.id);
                 let prefix = self.has_prefix.then(|| format!("{name:width$} | "));
                 started.push(Started { task, prefix, is_current });
             }
         }
+
+        // The instances that they stand in for don't answer.
+        started.sort_by_key(|started| !is_stand_in(started.task));
         started
     }
 

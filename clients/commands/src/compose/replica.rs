@@ -22,6 +22,10 @@ fn label<'a>(task: &'a Task, key: &str) -> Option<&'a str> {
     task.labels.iter().find(|label| label.key == key).map(|label| label.value.as_str())
 }
 
+pub(super) fn is_stand_in(task: &Task) -> bool {
+    label(task, model::endpoints::STAND_IN_LABEL).is_some()
+}
+
 /// Marathon's number and the definition's token, for a replica that keeps its root.
 fn kept_replica(task: &Task) -> Option<(u32, String)> {
     let replica: Replica = serde_json::from_str(label(task, REPLICA_LABEL)?).ok()?;
@@ -34,8 +38,7 @@ fn kept_replica(task: &Task) -> Option<(u32, String)> {
 /// Docker: a container keeps its index while another is down, and indexes begin at 1 after an update. Marathon's numbers
 /// have gaps after a start-first update, so only the gaps of a definition that still runs are kept.
 pub(super) fn replicas<'a>(tasks: &[&'a Task]) -> BTreeMap<usize, &'a Task> {
-    let counted =
-        tasks.iter().copied().filter(|task| label(task, model::endpoints::STAND_IN_LABEL).is_none());
+    let counted = tasks.iter().copied().filter(|task| !is_stand_in(task));
     let (ended, mut active): (Vec<&Task>, Vec<&Task>) =
         counted.partition(|task| task.is_terminal() || is_replaced(task, tasks));
     active.sort_by_cached_key(|task| (kept_replica(task), task.id.clone()));
