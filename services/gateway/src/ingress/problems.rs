@@ -98,7 +98,7 @@ fn unreachable_remedy(app: &Workload, instance: SocketAddr, error: ErrorKind) ->
     let port = instance.port();
     match source_address(instance) {
         Ok(source) if source != host => format!(
-            "{listens}; if {host} has a firewall, run there `ufw prepend allow from {source} to any port {port} proto tcp`, \
+            "if {host} is up, {listens}; if it has a firewall, run there `ufw prepend allow from {source} to any port {port} proto tcp`, \
              `firewall-cmd --permanent --add-rich-rule='rule family=ipv4 source address={source} port port={port} \
              protocol=tcp accept'; firewall-cmd --reload` or `nft insert rule inet filter input ip saddr {source} tcp dport \
              {port} accept`"
