@@ -35,6 +35,7 @@ database.executescript("""
     CREATE TABLE IF NOT EXISTS entries (run, text);
 """)
 run = database.execute("INSERT INTO runs DEFAULT VALUES").lastrowid
+print("run", run, flush=True)
 
 
 class Handler(web_server.Handler):

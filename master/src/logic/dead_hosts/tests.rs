@@ -196,6 +196,30 @@ fn two_wrong_verdicts_in_ten_minutes_prevent_more_for_an_hour() {
 }
 
 #[test]
+fn five_minutes_on_a_lossy_link_cause_at_most_two_verdicts() {
+    // A tenth of the packets is lost in each direction. The worse link shows that the limit, not luck, ends the verdicts.
+    for (percent, expected) in [(19, 0..=2), (60, 2..=2)] {
+        for seed in 0..50 {
+            let mut random = model::random::SeededRng::new(seed);
+            let mut cluster = Cluster::new(3);
+            let mut verdicts = 0;
+            for _ in 0..300 {
+                let was_dead = !cluster.dead().is_empty();
+                if random.below(100) < percent {
+                    cluster.silence(2, ProbeResult::Unanswered);
+                } else {
+                    cluster.resume(2);
+                }
+                cluster.wait(1);
+                verdicts += u32::from(!was_dead && !cluster.dead().is_empty());
+            }
+
+            assert!(expected.contains(&verdicts), "{verdicts} verdicts with seed {seed} at {percent} %");
+        }
+    }
+}
+
+#[test]
 fn a_rebooted_host_stays_dead_until_its_agent_is_back_and_is_not_unstable() {
     let mut cluster = Cluster::new(3);
     let mut link = LinkId(2);

@@ -50,6 +50,15 @@ pub(super) fn guest_book_image() -> Image {
     busybox().layer(layer)
 }
 
+/// [`PROJECT`] without its volume.
+pub(super) fn stateless_project(image: &str) -> String {
+    PROJECT.replace("IMAGE", image).replace("    volumes: [data:/data]\n", "").replace("/data/", "/")
+}
+
+pub(super) fn runs_guest_book(host: &FreshHost) -> bool {
+    host.try_run("pgrep -f '^/usr/bin/python3 /app/guest_book.py'").code == 0
+}
+
 pub(super) fn is_success(result: &Value) -> bool {
     result["status"] == 200 || result["status"] == 101
 }

@@ -2,5 +2,6 @@
 
 mod dead_app;
 mod dead_host;
+mod dead_server;
 mod guest_book;
 mod one_replica;
