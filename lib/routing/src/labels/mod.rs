@@ -45,7 +45,7 @@ pub use traefik::find_outranked;
 /// Longest timeout for a response, as in HAProxy.
 pub const MAX_RESPONSE_TIMEOUT: Duration = Duration::from_secs(24 * 86_400);
 /// Label with the response timeout of all routes of an app.
-const RESPONSE_TIMEOUT: &str = "TEPUI_RESPONSE_TIMEOUT";
+pub const RESPONSE_TIMEOUT: &str = "TEPUI_RESPONSE_TIMEOUT";
 /// Maximum length of a problem's reason, which may quote a label.
 const MAX_REASON: usize = 400;
 

@@ -16,12 +16,13 @@ use api::labels::UPDATE_PARALLELISM_LABEL;
 use model::endpoints::PORT_VARIABLES_LABEL;
 use model::image_pull::PIN_LABEL;
 use model::time::{format_duration, parse_duration_or_number};
+use routing::labels::RESPONSE_TIMEOUT;
 
 const PREFIX: &str = "TEPUI_";
 const DRAIN_DELAY: &str = "TEPUI_DRAIN_DELAY";
 const ON_FAILURE: &str = "TEPUI_DEPLOYMENT_ON_FAILURE";
 const PULL_FIRST: &str = "TEPUI_PULL_FIRST";
-const NAMES: [&str; 15] = [
+const NAMES: [&str; 16] = [
     INSTANCES_LABEL,
     DRAIN_DELAY,
     READY_DELAY_LABEL,
@@ -37,6 +38,7 @@ const NAMES: [&str; 15] = [
     UPDATE_PARALLELISM_LABEL,
     UPDATE_ORDER_LABEL,
     STAND_IN_OPTION,
+    RESPONSE_TIMEOUT,
 ];
 
 /// The longest time between the notice to load balancers and the KILL.
@@ -121,8 +123,8 @@ impl Options {
                     number(value).map(|batch| options.update_parallelism = Some(batch))
                 }
                 UPDATE_ORDER_LABEL => stops_first(value).map(|stops| options.stops_first = Some(stops)),
-                // Jobs have it, too, so `scheduling` reads it.
-                PORT_VARIABLES_LABEL => Ok(()),
+                // `scheduling` reads the first, which jobs have too, and `routing` the second.
+                PORT_VARIABLES_LABEL | RESPONSE_TIMEOUT => Ok(()),
                 _ => Err(format!("there is no such option; valid options are {}", NAMES.join(", "))),
             };
             read.map_err(|why| (name.clone(), why))?;
@@ -192,6 +194,7 @@ mod tests {
         }
         assert_eq!(read(ON_FAILURE, "Pause").unwrap().on_failure, OnFailure::Pause);
         assert_eq!(read(DEPLOYMENT_FAILURES_LABEL, "3").unwrap().deployment_failures, Some(3));
+        assert_eq!(read("TEPUI_RESPONSE_TIMEOUT", "10mins"), Ok(Options::default()));
         assert_eq!(read("tepui_drain", "x"), Ok(Options::default()));
     }
 
