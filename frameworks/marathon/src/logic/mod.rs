@@ -280,7 +280,7 @@ impl State {
             port_probes: self.port_probes.clone(),
             request_drains: self.request_drains.clone(),
             quotas: self.quotas.clone(),
-            wanted_stand_ins: self.stand_ins.wanted.clone(),
+            stand_in_waits: self.stand_ins.waits(),
             deployments: self.deployments.clone(),
             last_offers: self.last_offers.clone(),
             failing_agents: self.failing_agents.clone(),

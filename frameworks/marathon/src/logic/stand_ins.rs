@@ -33,9 +33,20 @@ pub(super) struct StandIns {
     pub dead_hosts: BTreeSet<AgentId>,
     /// The number of stand-ins that wait for an offer.
     pub wanted: BTreeMap<PathId, u32>,
+    /// The apps whose stand-ins wait for a dependency.
+    held: BTreeSet<PathId>,
     retry_at: BTreeMap<PathId, Instant>,
     /// The end of the [`RETURN_GRACE`] of an app.
     doubted_until: BTreeMap<PathId, Instant>,
+}
+
+impl StandIns {
+    /// What the missing stand-ins of each app wait for.
+    pub fn waits(&self) -> BTreeMap<PathId, &'static str> {
+        let for_room =
+            self.wanted.keys().map(|id| (id.clone(), "room: another agent that fits, and quota of its own"));
+        for_room.chain(self.held.iter().map(|id| (id.clone(), "a service that it depends on"))).collect()
+    }
 }
 
 pub(super) fn stand_ins_of<'a>(
@@ -82,7 +93,7 @@ impl Spec {
         if self.is_pod() {
             Some("a pod")
         } else if self.has_host_data() {
-            Some("an app with a volume or a bind mount")
+            Some("an app with a volume or a host path")
         } else if self.has_chosen_addresses() {
             Some("an app with a static address")
         } else if self.network_owner().is_some() {
@@ -140,6 +151,7 @@ impl State {
     /// Stops the stand-ins that an app no longer needs, and queues the missing ones. Returns whether any is left.
     pub(super) fn plan_stand_ins(&mut self, now: Moment, id: &PathId, out: &mut Vec<Effect>) -> bool {
         let queued = self.stand_ins.wanted.remove(id).unwrap_or_default();
+        self.stand_ins.held.remove(id);
         if self.stand_ins.dead_hosts.is_empty() && stand_ins_of(&self.instances, id).next().is_none() {
             self.stand_ins.retry_at.remove(id);
             return false;
@@ -229,6 +241,7 @@ impl State {
         let mut due = self.stand_ins.retry_at.get(id).copied().unwrap_or(now.instant);
         if goal.spec.options().stand_in.is_none() && !self.do_dependencies_serve(id, &goal.spec) {
             due = due.max(now + DEPENDENCY_INTERVAL);
+            self.stand_ins.held.insert(id.clone());
         }
         if now < due {
             self.timers.insert((due, Timer::ReconcileApp(id.clone())));

@@ -587,8 +587,8 @@ pub struct View {
     /// The instances whose KILL waits for their open requests at the ingress, each with its timeout.
     pub request_drains: CowMap<InstanceId, Duration>,
     pub quotas: Arc<Quotas>,
-    /// The number of stand-ins that wait for an offer.
-    pub(super) wanted_stand_ins: BTreeMap<PathId, u32>,
+    /// What the missing stand-ins of each app wait for.
+    pub(super) stand_in_waits: BTreeMap<PathId, &'static str>,
     pub deployments: CowMap<DeploymentId, Deployment>,
     pub last_offers: CowMap<AgentId, LastOffer>,
     pub(super) failing_agents: FailingAgents,

@@ -47,6 +47,10 @@ fn set_dead(scheduler: &mut Scheduler, agents: &[&str]) -> Vec<Effect> {
     scheduler.step(Event::Replicas(ReplicaUpdate { dead_hosts, ..Default::default() }.into()))
 }
 
+fn describe_silence(scheduler: &Scheduler) -> String {
+    scheduler.view().describe_silence(&PathId::new("/web"), &["a0".to_owned()].into())
+}
+
 /// `/web` runs on `a0`, which is dead.
 fn dead(app: &Value) -> (Scheduler, Launch) {
     let mut scheduler = Scheduler::new();
@@ -98,7 +102,7 @@ fn the_label_is_refused_where_it_can_not_work() {
 
     let refusal = create_app(&Scheduler::new().view(), &cluster(), &app).map(drop).unwrap_err();
 
-    assert!(format!("{refusal:?}").contains("an app with a volume or a bind mount can"), "{refusal:?}");
+    assert!(format!("{refusal:?}").contains("an app with a volume or a host path can"), "{refusal:?}");
 }
 
 #[test]
@@ -106,10 +110,7 @@ fn it_is_explained_when_it_finds_no_room() {
     let (mut scheduler, _) = dead(&site());
     assert!(offer(&mut scheduler, 1, "cpus:8;mem:1").is_empty());
 
-    let explanation =
-        format!("{:?}", scheduler.view().explanation(scheduler.now, &PathId::new("/web"), false));
-
-    assert!(explanation.contains("A stand-in waits for room"), "{explanation}");
+    assert!(describe_silence(&scheduler).contains("a stand-in waits for room"));
 }
 
 #[test]
@@ -137,6 +138,7 @@ fn it_waits_for_direct_and_indirect_dependencies() {
 
         set_dead(&mut scheduler, &["a0", "a2"]);
         assert!(run_on(&mut scheduler, 1).is_empty());
+        assert!(describe_silence(&scheduler).contains("waits for a service that it depends on"));
 
         set_dead(&mut scheduler, &["a0"]);
         scheduler.wait(1);

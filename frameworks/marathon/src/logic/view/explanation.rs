@@ -128,13 +128,9 @@ impl View {
         let is_delayed = counts.tasks_unhealthy == 0 && waiting > 0 && !delay.is_zero();
         let explained = if is_delayed { explained } else { with_restarts(explained, now, id, app) };
         let stand_ins = self.progress_of_stand_ins(id);
-        let mut explained = stand_ins.iter().fold(explained, |explained, stand_in| {
+        let explained = stand_ins.iter().fold(explained, |explained, stand_in| {
             explained.with_remedy(format!("A stand-in on {} {}.", stand_in.host, stand_in.describe()))
         });
-        if self.wanted_stand_ins.contains_key(id) {
-            let remedy = "A stand-in waits for room: it needs another agent that fits, and quota of its own.";
-            explained = explained.with_remedy(remedy.to_owned());
-        }
         if !with_offers {
             return (explained, gist);
         }

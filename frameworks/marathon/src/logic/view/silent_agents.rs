@@ -42,6 +42,8 @@ impl View {
         let stand_in = self.progress_of_stand_ins(app).pop();
         let stand_in =
             stand_in.map(|stand_in| format!("; a stand-in on {} {}", stand_in.host, stand_in.describe()));
+        let stand_in =
+            stand_in.or_else(|| Some(format!("; a stand-in waits for {}", self.stand_in_waits.get(app)?)));
         format!(
             "the state of {instances} is unknown: no response from the agent on {}{more}{}",
             hosts.join(", "),
