@@ -106,6 +106,7 @@ impl Pool {
     /// Closes the idle connections to a server that can't be reached, on which requests would hang.
     pub(super) fn close_idle_to(&self, address: SocketAddr) {
         self.shards.iter().for_each(|shard| drop(lock(&shard.idle).remove(&address)));
+        self.http2.retire_at(address);
     }
 
     /// Closes connections that are idle for long or that their servers have closed, until the pool is dropped.

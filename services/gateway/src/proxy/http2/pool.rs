@@ -158,6 +158,11 @@ impl Http2Pool {
         lock(&self.0).remove(&ServerKey::from(upstream));
     }
 
+    /// The same for all kinds of connections to an address.
+    pub(in crate::proxy) fn retire_at(&self, address: SocketAddr) {
+        lock(&self.0).retain(|key, _| key.address != address);
+    }
+
     pub(in crate::proxy) fn close_idle(&self) {
         lock(&self.0).retain(|_, server| {
             let mut state = lock(&server.state);
