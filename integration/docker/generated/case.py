@@ -14,6 +14,8 @@ COMPLETED = "service_completed_successfully"
 LISTED = "listed"
 LINKED = "linked"
 
+ENDLESS_RESTARTS = ("always", "unless-stopped", "policy-any")
+
 # The mounts whose files several services can share.
 NAMED_VOLUMES = ("data", "cache")
 SHARED_MOUNTS = (*NAMED_VOLUMES, "project", "host", "device", "memory")

@@ -8,7 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar
 
-from .case import COMPLETED, SHARED_MOUNTS, Command, Crash, Edit, Project, Step
+from .case import COMPLETED, ENDLESS_RESTARTS, SHARED_MOUNTS, Command, Crash, Edit, Project, Step
 from .containers import Container, Entry
 from .situation import Situation
 
@@ -34,10 +34,15 @@ def project_for_docker(project: Project) -> Project:
 
 
 @listed_as("`restart`")
-def repeats_default_policy(project: Project, edit: Edit) -> bool:
-    """Whether an edit adds or removes the policy that Docker is given anyway, and so wouldn't see."""
-    after = project.edited(edit)
-    return after != project and project_for_docker(after) == project_for_docker(project)
+def repeats_policy(project: Project, edit: Edit) -> bool:
+    """Whether an edit only spells a restart policy differently, or spells out the default."""
+    if edit.field != "restart" or project[edit.service].restart == edit.value:
+        return False
+
+    policies = {
+        project_for_docker(version)[edit.service].restart for version in (project, project.edited(edit))
+    }
+    return len(policies) == 1 or policies <= set(ENDLESS_RESTARTS)
 
 
 @listed_as("hooks")
@@ -244,7 +249,7 @@ def is_comparable(situation: Situation, step: Step) -> bool:
         return not (
             refills_anonymous_volume(situation, step)
             or repeats_inherited_mount(situation, step)
-            or repeats_default_policy(situation.project, step)
+            or repeats_policy(situation.project, step)
         )
     return not isinstance(step, Command) or not (
         reports_failed_job(situation.project, step)

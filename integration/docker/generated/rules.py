@@ -1,10 +1,20 @@
 """Which cases have one right outcome: Compose accepts them, and no race of Docker's decides anything."""
 
 from . import deliberate
-from .case import COMPLETED, HEALTHY, LINKED, Case, Command, Edit, Illness, Project, Service, Step
+from .case import (
+    COMPLETED,
+    ENDLESS_RESTARTS,
+    HEALTHY,
+    LINKED,
+    Case,
+    Command,
+    Edit,
+    Illness,
+    Project,
+    Service,
+    Step,
+)
 from .situation import Situation
-
-ENDLESS_RESTARTS = ("always", "unless-stopped", "policy-any")
 
 
 def is_sound_service(project: Project, service: Service) -> bool:

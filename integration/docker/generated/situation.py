@@ -37,7 +37,9 @@ class Situation:
         if step.verb in ("up", "run"):
             added = selection - named if step.verb == "run" else selection
             updated = set() if "--no-recreate" in step.flags else added
-            staying = {name for name in self.jobs if name not in updated or self.project[name].restart == "no"}
+            staying = {
+                name for name in self.jobs if name not in updated or self.project[name].restart == "no"
+            }
             jobs = frozenset(staying | (added & self.project.awaited(self.project.active(step), [COMPLETED])))
             created, started = self.created | added, self.started | added
             return replace(self, created=created, started=started, edited=self.edited - updated, jobs=jobs)
