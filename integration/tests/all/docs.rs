@@ -204,6 +204,8 @@ pub(crate) const COMMANDS: &[&str] = &[
     "compose list",
     "compose history",
     "compose rollback",
+    "compose backup",
+    "compose restore",
     "compose config",
     "compose rm",
     "compose wait",

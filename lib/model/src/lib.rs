@@ -45,6 +45,7 @@ pub mod since;
 pub mod size;
 pub mod stack_inputs;
 pub mod stack_networks;
+pub mod stack_restores;
 pub mod stacks;
 pub mod task_input;
 pub mod task_state;

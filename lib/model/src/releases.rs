@@ -29,9 +29,27 @@ pub struct ReleaseSummary {
     /// The first line of that commit's message, cut to [`MAX_SUBJECT`] characters.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub subject: String,
+    /// Until when a backup may name it, in seconds since the epoch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backed_up_until: Option<u64>,
+}
+
+/// Names a release outside of its stack's record. Numbers can repeat, so the digest decides.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReleaseTag {
+    /// See [`ReleaseSummary::number`].
+    pub number: u64,
+    /// See [`ReleaseSummary::digest`].
+    pub digest: String,
 }
 
 impl ReleaseSummary {
+    /// Its name in backups and restores.
+    pub fn tag(&self) -> ReleaseTag {
+        ReleaseTag { number: self.number, digest: self.digest.clone() }
+    }
+
     /// Whether a rollback returns to it without being given its number.
     pub fn is_trusted(&self) -> bool {
         self.is_good && !self.is_rolled_back
@@ -66,7 +84,7 @@ pub struct ReleaseUses {
     pub stack: String,
     /// See [`ReleaseSummary::number`].
     pub number: u64,
-    /// See [`ReleaseSummary::time`].
+    /// See [`ReleaseSummary::time`]. One that a backup names has the present time, so that its images go last.
     pub time: f64,
     /// Whether a command is returning to it.
     pub is_held: bool,

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::releases::{NewRelease, ReleaseSummary};
+use crate::releases::{NewRelease, ReleaseSummary, ReleaseTag};
 use crate::stack_inputs::StackInputs;
+use crate::stack_restores::StackRestore;
 
 /// A lease that isn't renewed for this long can be taken by another client.
 pub const LEASE_TIME: Duration = Duration::from_secs(20);
@@ -72,9 +73,35 @@ pub struct StackRecord {
     /// When each of its volumes was last restored, imported, deleted or given up, by path. Only the master sets it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub replaced_data: BTreeMap<String, f64>,
+    /// Its last restore as a whole.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore: Option<Box<StackRestore>>,
 }
 
 impl StackRecord {
+    /// Whether a named volume is one of its own, or the anonymous one of a replica.
+    pub fn has_volume(&self, path: &str) -> bool {
+        let directory = path.trim_start_matches('/').rsplit_once('/').map(|(directory, _)| directory);
+        self.settings.volumes.contains(path)
+            || (directory == Some(&self.name) && crate::replicas::replica_of(path).is_some())
+    }
+
+    /// The release that runs; `None` during a deploy or a restore, and after one that has failed.
+    pub fn running_release(&self) -> Option<&ReleaseSummary> {
+        let number = self.last_result.as_ref()?.release?;
+        self.releases.first().filter(|newest| newest.number == number && self.unfinished_restore().is_none())
+    }
+
+    /// The stored release with this digest.
+    pub fn find_release(&self, tag: &ReleaseTag) -> Option<&ReleaseSummary> {
+        self.releases.iter().find(|release| release.digest == tag.digest)
+    }
+
+    /// The restore that runs, or was interrupted.
+    pub fn unfinished_restore(&self) -> Option<&StackRestore> {
+        self.restore.as_deref().filter(|restore| !restore.is_finished)
+    }
+
     /// The last outcomes, newest first.
     pub fn history(&self) -> impl Iterator<Item = &StackResult> {
         self.last_result.iter().chain(&self.earlier_results).take(MAX_HISTORY)
@@ -151,6 +178,9 @@ pub struct StackSettings {
     pub sources: SourceHashes,
     /// The paths of the stack's own named volumes.
     pub volumes: BTreeSet<String>,
+    /// The order in which hosts back them up: a database comes before the files that its rows name.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub volume_order: Vec<String>,
     /// The ids of the services whose Compose files give them a count other than one.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub counted: BTreeSet<String>,
@@ -340,7 +370,7 @@ pub struct StackRequest {
     pub change: StackChange,
 }
 
-/// A change of a record. All but the first two need the lease.
+/// A change of a record. All but the first three need the lease.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[expect(clippy::large_enum_variant, reason = "one value per request")]
@@ -349,6 +379,11 @@ pub enum StackChange {
     Acquire,
     /// Takes the lease from its holder.
     Seize,
+    /// Takes the lease even if a restore is unfinished.
+    AcquireForRestore {
+        /// Whether it is taken from its holder.
+        seizes: bool,
+    },
     /// Extends the lease.
     Renew,
     /// Records what an `apply` is about to deploy.
@@ -375,6 +410,8 @@ pub enum StackChange {
         /// The outcome in words.
         message: String,
     },
+    /// Replaces [`StackRecord::restore`].
+    KeepRestore(Option<Box<StackRestore>>),
     /// Releases the lease.
     Release,
     /// Adds to [`StackSettings::pulled`].

@@ -38,7 +38,8 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
         StackChange::KeepRelease(_) => "record a release of",
         StackChange::DropReleases => "delete the releases of",
         StackChange::Delete(_) => "delete",
-        StackChange::Seize => "take the lease of",
+        StackChange::KeepRestore(_) => "record a restore of",
+        StackChange::Seize | StackChange::AcquireForRestore { seizes: true } => "take the lease of",
         _ => "update the record of",
     };
     serving::audit::set_summary(format!("{verb} the stack /{}", stack_request.name));
@@ -47,8 +48,13 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
         serving::full_disk::require_room()?;
     }
 
-    let is_routine =
-        matches!(stack_request.change, StackChange::Acquire | StackChange::Renew | StackChange::Release);
+    let is_routine = matches!(
+        stack_request.change,
+        StackChange::Acquire
+            | StackChange::AcquireForRestore { seizes: false }
+            | StackChange::Renew
+            | StackChange::Release
+    );
     let response = operator::operate(api, OperatorAction::Stack(stack_request.into()), caller).await?;
     // Acquiring, renewing or releasing a lease is audited as a change only if it fails.
     serving::audit::set_is_change(!(is_routine && response.status().is_success()));
@@ -97,7 +103,11 @@ fn list_releases(view: &ClientView<'_>, name: &str) -> Response<Body> {
             releases.push(ReleaseUses {
                 stack: record.name.clone(),
                 number: summary.number,
-                time: summary.time,
+                time: if summary.backed_up_until.is_some_and(|until| until as f64 > now) {
+                    now
+                } else {
+                    summary.time
+                },
                 is_held: lease.is_some_and(|lease| lease.held_release == Some(summary.number)),
                 names: stored.map(|release| release.names.clone()).unwrap_or_default(),
             });

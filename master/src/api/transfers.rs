@@ -7,14 +7,14 @@ use http::StatusCode;
 use model::Timestamp;
 use model::volumes::backups::{BackupOverview, Target};
 use model::volumes::operations::{MAX_PARTS, Plan, Source};
-use model::volumes::transfers::{Progress, Step, Transfer, VolumeRef};
+use model::volumes::transfers::{Progress, STACK_JOB, Step, Transfer, VolumeRef};
 use security::Caller;
 use security::access::{AccessRecord, Action, Object, Path, Rights};
 use serde_json::json;
 use serving::audit;
 
 use super::{Api, ErrorResponse, HttpResult, bad_request, json_response, operator};
-use crate::logic::{BackupChange, BackupEntry, Coverage, OperatorAction};
+use crate::logic::{BackupChange, BackupEntry, Coverage, Occasion, OperatorAction};
 use crate::service::{TransferError, Transfers};
 use crate::view::ClientView;
 
@@ -87,10 +87,11 @@ pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) 
 
     // Job names are rewritten, so that clients can't cancel the master's jobs and viewers can't take others' job names.
     let is_list = transfer.step == Step::List;
+    let occasion = if transfer.job == STACK_JOB { Occasion::Stack } else { Occasion::Volume };
     transfer.job = match transfer.step {
         Step::List => "list".to_owned(),
         // A job that is still uploading has an earlier copy, so each command gets its own.
-        Step::Backup if transfer.job == "backup" => format!("client-backup-{}", transfer.request),
+        Step::Backup => format!("client-backup-{}", transfer.request),
         _ => format!("client-{}", transfer.job),
     };
 
@@ -112,20 +113,19 @@ pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) 
         _ => {}
     }
 
-    // A backup includes only those members that the caller may edit.
-    let mut members = Vec::new();
-    if transfer.step == Step::Backup {
-        members = service.members(&transfer).await.map_err(refusal)?;
-        members.retain(|member| {
-            to_edit(&member.volume).iter().all(|(action, object)| rights.may(*action, object))
-        });
+    let progress = if transfer.step == Step::Backup {
+        let may_edit =
+            |volume: &VolumeRef| to_edit(volume).iter().all(|(action, object)| rights.may(*action, object));
+        Box::pin(api.backups.advance(&service, &transfer, occasion, may_edit)).await
+    } else {
+        Box::pin(service.advance(transfer.clone(), Vec::new())).await
+    };
+    let mut progress = progress.map_err(refusal)?;
+    if transfer.step == Step::Verify && progress.is_new && progress.outcome.is_none() {
+        // The client may not wait for the result.
+        background::spawn(service.follow(transfer));
     }
 
-    let mut progress = Box::pin(service.advance(transfer.clone(), members.clone())).await.map_err(refusal)?;
-    if matches!(transfer.step, Step::Backup | Step::Verify) && progress.is_new && progress.outcome.is_none() {
-        // The client may not wait for the result.
-        background::spawn(service.follow(transfer, members));
-    }
     audit::set_is_change(progress.is_new && !is_list);
 
     redact_progress(&mut progress, &volume, &rights, &policy.grants);
@@ -153,6 +153,7 @@ fn required_permissions(step: &Step, volume: &VolumeRef) -> Result<Vec<(Action, 
         }
         Step::Send
         | Step::Receive
+        | Step::Reinstall { .. }
         | Step::Retire { .. }
         | Step::Succeed { .. }
         | Step::Prepare { .. }

@@ -130,7 +130,8 @@ pub use vips::{PortInstances, StoredVip, VipChange, VipOwner, VipTable};
 pub use volumes::backups::{BackupChange, unix_millis, unix_secs};
 pub(crate) use volumes::demand_of;
 pub use volumes::{
-    AgentJob, BackupEntry, BackupSource, Coverage, Extent, OperationOrder, StepResult, StoredTarget, Work,
+    AgentJob, BackupEntry, BackupSet, BackupSource, Coverage, Extent, MomentRequest, Occasion,
+    OperationOrder, StepResult, StoredTarget, Work,
 };
 pub use volumes::{ForgottenVolume, Inventory, StoredVolumes, VolumeChanges, VolumeTable};
 pub use watch::OperatorEvent;

@@ -19,6 +19,7 @@ impl State {
             super::dead_hosts::problems,
             super::networks::paths::problems,
             super::volumes::problems,
+            super::stacks::restore_problems,
             super::claims::shared_names,
             super::separation_problems::of_stacks,
             super::agent_problems::of_stranded_workloads,

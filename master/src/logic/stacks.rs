@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use api::labels::IN_PLACE_PREFIX;
 use model::history::is_commit;
 use model::limits::Usage;
-use model::problems::Problem;
+use model::problems::{Problem, ProblemKind, Subject};
 use model::stacks::{
     DOCKERENV_KEY, LEASE_TIME, Lease, MAX_HISTORY, MountPlace, NOT_FINISHED, Origin, StackChange,
     StackRecord, StackRequest, StackResult, StackSettings,
@@ -59,7 +59,10 @@ pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, mut request: St
     let name = request.name.clone();
     let is_renewal = matches!(request.change, StackChange::Renew);
     let is_deletion = matches!(request.change, StackChange::Delete(_));
-    let is_start = matches!(request.change, StackChange::Acquire | StackChange::Seize);
+    let is_start = matches!(
+        request.change,
+        StackChange::Acquire | StackChange::Seize | StackChange::AcquireForRestore { .. }
+    );
     let user = call.caller.subject().name.unwrap_or_else(|| "anonymous".to_owned());
     let content = match &mut request.change {
         StackChange::KeepRelease(release) => Some(release.content.take()),
@@ -136,6 +139,28 @@ pub(super) fn limit_problems(table: &StackTable) -> Vec<Problem> {
     counts.into_iter().filter_map(problem).collect()
 }
 
+/// The restores that run, and those that were interrupted.
+pub(super) fn restore_problems(state: &State) -> Vec<Problem> {
+    let now = state.now.wall.as_secs_f64();
+    let problem = |record: &StackRecord| {
+        let restore = record.unfinished_restore()?;
+        let (kind, subject) = (ProblemKind::RestoreUnfinished, Subject::new("stack", &record.name));
+        let problem = match record.lease.as_ref().filter(|lease| lease.expires > now) {
+            Some(lease) => {
+                Problem::advice(kind, subject, format!("{} runs {}", lease.user, restore.title()), "")
+            }
+            None => Problem::critical(
+                kind,
+                subject,
+                format!("{} is unfinished", restore.title()),
+                restore.remedy(&record.name),
+            ),
+        };
+        Some(problem.owned_by(Path::of(&record.name)))
+    };
+    state.stacks.values().filter_map(|record| problem(record)).collect()
+}
+
 /// Time of the newest result, which for a deleted stack is its deletion; 0 if there is none.
 fn deletion_time(record: &StackRecord) -> f64 {
     record.history().next().map_or(0.0, |last| last.time)
@@ -207,6 +232,7 @@ fn decide(
         None => new_record(table, &request.name)?,
     };
     let lease = renew_or_take_lease(record.lease.take(), &request, &user, now)?;
+    check_restore(&record, &request.change)?;
     let has_begun = lease.has_begun;
     record.lease = Some(lease);
 
@@ -238,7 +264,10 @@ fn decide(
     };
 
     match change {
-        StackChange::Acquire | StackChange::Seize | StackChange::Renew => {}
+        StackChange::Acquire
+        | StackChange::Seize
+        | StackChange::AcquireForRestore { .. }
+        | StackChange::Renew => {}
         StackChange::Begin { origin, settings } => {
             check_directory(&origin, &settings)?;
             // This provisional result remains if the client dies before `Finish`.
@@ -256,6 +285,7 @@ fn decide(
         }
         StackChange::DropReleases => {
             record.releases.clear();
+            record.restore = None;
             record.settings.inputs = None;
             record.claims.clear();
         }
@@ -267,6 +297,7 @@ fn decide(
             record.last_result = result(is_success, &message, &record.origin, kept_release);
             record.lease = None;
         }
+        StackChange::KeepRestore(restore) => record.restore = restore,
         StackChange::Release => record.lease = None,
         StackChange::MarkPulled(services) => record.settings.pulled.extend(services),
         StackChange::KeepImages(images) => record.settings.images = images,
@@ -291,14 +322,35 @@ fn decide(
     if !is_needed(&record) {
         return Ok(None);
     }
+    check_size(&record)?;
+    Ok(Some(record))
+}
+
+/// Another command could start services on the data of two moments.
+fn check_restore(record: &StackRecord, change: &StackChange) -> Result<(), CallError> {
+    if let Some(restore) = record.unfinished_restore()
+        && matches!(change, StackChange::Acquire | StackChange::Seize)
+    {
+        let name = &record.name;
+        return Err(CallError::Invalid(format!(
+            "{name}: {} is unfinished; {}",
+            restore.title(),
+            restore.remedy(name)
+        )));
+    }
+    Ok(())
+}
+
+fn check_size(record: &StackRecord) -> Result<(), CallError> {
     // The other fields have limits of their own.
-    let client_fields = (&record.origin, &record.settings, &record.lease, &record.last_result);
+    let client_fields =
+        (&record.origin, &record.settings, &record.lease, &record.last_result, &record.restore);
     if serde_json::to_vec(&client_fields).is_ok_and(|json| json.len() > MAX_RECORD_BYTES) {
         return Err(CallError::Invalid(format!(
             "the record of a stack is limited to {MAX_RECORD_BYTES} bytes"
         )));
     }
-    Ok(Some(record))
+    Ok(())
 }
 
 /// A client that doesn't know `--in_place` would mount the paths of its own checkout, which are empty on the agent.
@@ -327,10 +379,12 @@ fn renew_or_take_lease(
     let expires = (now + LEASE_TIME).as_secs_f64();
     match (current, change) {
         (Some(lease), _) if lease.id == *id => Ok(Lease { expires, ..lease }),
-        (Some(holder), StackChange::Acquire) if holder.expires > time => {
+        (Some(holder), StackChange::Acquire | StackChange::AcquireForRestore { seizes: false })
+            if holder.expires > time =>
+        {
             Err(CallError::Conflict(format!("{} is changing the stack {name}", holder.user)))
         }
-        (_, StackChange::Acquire | StackChange::Seize) => {
+        (_, StackChange::Acquire | StackChange::Seize | StackChange::AcquireForRestore { .. }) => {
             Ok(Lease { id: id.clone(), user: user.to_owned(), since: time, expires, ..Lease::default() })
         }
         _ => Err(CallError::Conflict(format!("another command has taken over the stack {name}"))),
@@ -431,6 +485,26 @@ mod tests {
         assert!(send(table, 39.0, "anna", StackChange::Release));
         assert!(table.is_empty(), "a refused apply leaves no record");
         assert!(!send(table, 40.0, "ben", StackChange::Renew));
+    }
+
+    #[test]
+    fn an_unfinished_restore_admits_only_restores() {
+        let table = &mut StackTable::new();
+        let acquire = StackChange::AcquireForRestore { seizes: false };
+        let keep = |is_finished| {
+            StackChange::KeepRestore(Some(Box::new(model::stack_restores::StackRestore {
+                is_finished,
+                ..Default::default()
+            })))
+        };
+        assert!(send(table, 0.0, "anna", acquire.clone()) && send(table, 0.0, "anna", keep(false)));
+
+        assert!(!send(table, 1.0, "ben", acquire.clone()));
+        assert!(
+            !send(table, 30.0, "ben", StackChange::Acquire) && !send(table, 30.0, "ben", StackChange::Seize)
+        );
+        assert!(send(table, 30.0, "ben", acquire) && send(table, 30.0, "ben", keep(true)));
+        assert!(send(table, 60.0, "anna", StackChange::Acquire));
     }
 
     #[test]

@@ -1,21 +1,23 @@
 //! Starts the backups of volumes that are due, the daily maintenance of repositories and delayed purges, one at a
 //! time on each agent. A new leader finds the same ones due, and so joins the jobs that still run.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 use std::time::Duration;
 
 use background::JoinSet;
 use futures_util::FutureExt as _;
 use model::volumes::backups::{ClusterTarget, DuePurge};
-use model::volumes::transfers::{Member, SCHEDULED_JOB, Step, Transfer, VolumeRef};
+use model::volumes::transfers::{Member, SCHEDULED_JOB, Step, VolumeRef};
 use serving::clock;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep};
 
+use super::moments::{SetRun, moment_id};
 use super::transfers::{Transfers, agents_up, open_cluster_passphrase, open_target};
-use crate::logic::{BackupChange, unix_secs};
+use crate::logic::{BackupChange, MomentRequest, Occasion, unix_secs};
 use crate::view::View;
 
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -53,9 +55,7 @@ impl Surveys {
 
 /// Starts the work that is due at each [`INTERVAL`] while this master leads, and publishes the target. Never returns.
 pub(super) async fn run(transfers: Transfers, target: watch::Sender<Option<ClusterTarget>>) -> Infallible {
-    let mut running: JoinSet<Vec<String>> = JoinSet::new();
-    // The agents with a job, and the repositories under maintenance.
-    let mut busy = BTreeSet::new();
+    let mut jobs = Jobs::default();
     let mut retiring = JoinSet::new();
     let mut sealing = JoinSet::new();
     let mut tidying = JoinSet::new();
@@ -66,11 +66,7 @@ pub(super) async fn run(transfers: Transfers, target: watch::Sender<Option<Clust
 
     loop {
         sleep(INTERVAL).await;
-        while let Some(ended) = running.try_join_next() {
-            for name in ended.unwrap_or_default() {
-                busy.remove(&name);
-            }
-        }
+        jobs.reap();
         // Each of these sets has at most one task. Reaping it lets the next one start below.
         retiring.try_join_next();
         sealing.try_join_next();
@@ -97,7 +93,7 @@ pub(super) async fn run(transfers: Transfers, target: watch::Sender<Option<Clust
             && let Some(agent) = next_agent()
         {
             let survey = transfers.new_transfer(&agent, VolumeRef::default(), "survey", step);
-            surveying.spawn(transfers.clone().follow(survey, Vec::new()));
+            surveying.spawn(transfers.clone().follow(survey));
         }
         target.send_replace(current);
 
@@ -126,8 +122,9 @@ pub(super) async fn run(transfers: Transfers, target: watch::Sender<Option<Clust
         } else if joining_since.get_or_insert_with(Instant::now).elapsed() < FIRST_SCAN_TIME {
             continue;
         }
-        for (transfer, members) in due(&transfers, &view, now, &mut busy) {
-            running.spawn(follow(transfers.clone(), transfer, members));
+        if view.volumes.target().is_some() && is_writable {
+            jobs.start_maintenance(&transfers, &view, now);
+            jobs.start_backups(&transfers, &view, now);
         }
     }
 }
@@ -149,7 +146,7 @@ fn cluster_target(view: &View, now: u64) -> Option<ClusterTarget> {
 /// Finds the backups that are newer than a restored registry, and carries out purges.
 async fn tidy(transfers: Transfers, agent: String, needs_scan: bool, purges: Vec<DuePurge>) {
     let run = async |volume: VolumeRef, step: Step| {
-        transfers.clone().follow(transfers.new_transfer(&agent, volume, "tidy", step), Vec::new()).await
+        transfers.clone().follow(transfers.new_transfer(&agent, volume, "tidy", step)).await
     };
     // A scan concerns the whole target, so it names no volume.
     let mut has_failed = needs_scan && !run(VolumeRef::default(), Step::Scan).await;
@@ -168,50 +165,97 @@ async fn tidy(transfers: Transfers, agent: String, needs_scan: bool, purges: Vec
     }
 }
 
-/// Waits for a transfer, and returns the agent and the repository that it has occupied.
-async fn follow(transfers: Transfers, transfer: Transfer, members: Vec<Member>) -> Vec<String> {
-    // A panic must not leave them occupied.
-    let _ = AssertUnwindSafe(transfers.follow(transfer.clone(), members)).catch_unwind().await;
-    let repository =
-        matches!(transfer.step, Step::Maintain | Step::Verify).then(|| transfer.volume.repository());
-    repository.into_iter().chain([transfer.agent_id]).collect()
+/// The backups and the maintenance that run.
+#[derive(Default)]
+struct Jobs {
+    /// Each returns the names that it has occupied.
+    running: JoinSet<Vec<String>>,
+    /// The number of jobs of each agent, copy of a volume, and repository under maintenance.
+    busy: BTreeMap<String, usize>,
+    /// By agent. A stack's moment doesn't wait until all its agents are free, so its sets queue up here.
+    turns: BTreeMap<String, Arc<Mutex<()>>>,
 }
 
-/// The jobs to start now, which it marks as busy.
-fn due(
-    transfers: &Transfers,
-    view: &View,
-    now: u64,
-    busy: &mut BTreeSet<String>,
-) -> Vec<(Transfer, Vec<Member>)> {
-    let table = &view.volumes;
-    let mut jobs = Vec::new();
-    if table.target().is_none() || table.is_read_only {
-        return jobs;
+fn name_of(agent: &str, member: &Member) -> String {
+    format!("{agent} {} {}", member.volume.role, member.volume.name)
+}
+
+impl Jobs {
+    fn reap(&mut self) {
+        while let Some(ended) = self.running.try_join_next() {
+            for name in ended.unwrap_or_default() {
+                self.busy.entry(name).and_modify(|count| *count -= 1);
+            }
+        }
+        self.busy.retain(|_, count| *count > 0);
+        self.turns.retain(|agent, _| self.busy.contains_key(agent));
     }
 
-    let agents = BTreeSet::from_iter(agents_up(view));
-    for (volume, step, failures) in table.due_maintenance(now) {
-        if !busy.contains(&volume.repository())
-            // After a failure it is another agent's turn.
-            && let Some(agent) = agents.iter().nth(failures as usize % agents.len().max(1))
-            && busy.insert(agent.clone())
-        {
-            busy.insert(volume.repository());
-            jobs.push((transfers.new_transfer(agent, volume.clone(), "maintain", step), Vec::new()));
+    fn spawn(&mut self, names: Vec<String>, job: impl Future<Output = ()> + Send + 'static) {
+        for name in &names {
+            *self.busy.entry(name.clone()).or_default() += 1;
+        }
+        // A panic must not leave them occupied.
+        self.running.spawn(AssertUnwindSafe(job).catch_unwind().map(|_| names));
+    }
+
+    fn start_maintenance(&mut self, transfers: &Transfers, view: &View, now: u64) {
+        let agents = BTreeSet::from_iter(agents_up(view));
+        for (volume, step, failures) in view.volumes.due_maintenance(now) {
+            if !self.busy.contains_key(&volume.repository())
+                // After a failure it is another agent's turn.
+                && let Some(agent) = agents.iter().nth(failures as usize % agents.len().max(1))
+                && !self.busy.contains_key(agent)
+            {
+                let transfer = transfers.new_transfer(agent, volume.clone(), "maintain", step);
+                self.spawn(
+                    vec![agent.clone(), volume.repository()],
+                    transfers.clone().follow(transfer).map(drop),
+                );
+            }
         }
     }
 
-    let sources = table.sources(view.agents.values().map(|row| &**row));
-    for source in table.due_backups(&sources, now).into_iter().filter(|source| agents.contains(&source.agent))
-    {
-        let volume = &source.member.volume;
-        if !busy.contains(&volume.repository()) && busy.insert(source.agent.clone()) {
-            jobs.push((
-                transfers.new_transfer(&source.agent, volume.clone(), SCHEDULED_JOB, Step::Backup),
-                source.group(&sources),
-            ));
+    fn start_backups(&mut self, transfers: &Transfers, view: &View, now: u64) {
+        let agents = BTreeSet::from_iter(agents_up(view));
+        let sources = view.volumes.sources(view.agents.values().map(|row| &**row));
+        for first in view.volumes.due_backups(&sources, now) {
+            let volume = &first.member.volume;
+            if !agents.contains(&first.agent)
+                || self.busy.contains_key(&first.agent)
+                || self.busy.contains_key(&volume.repository())
+            {
+                continue;
+            }
+
+            let transfer = transfers.new_transfer(&first.agent, volume.clone(), SCHEDULED_JOB, Step::Backup);
+            let id = moment_id(transfer.request);
+            let request = MomentRequest {
+                first,
+                sources: &sources,
+                stacks: &view.stacks,
+                occasion: Occasion::Schedule,
+                id,
+                now,
+            };
+            let mut sets = view.volumes.plan_moment(&request);
+            // A dead host or a long upload leaves the moment incomplete, rather than the other volumes without backups.
+            sets.retain(|set| {
+                agents.contains(&set.agent)
+                    && set.members().all(|member| !self.busy.contains_key(&name_of(&set.agent, member)))
+            });
+
+            for mut run in SetRun::chain(transfers, &transfer, sets) {
+                let agent = run.set.agent.clone();
+                let turn = self.turns.entry(agent.clone()).or_default().clone();
+                let names =
+                    run.set.members().map(|member| name_of(&agent, member)).chain([agent.clone()]).collect();
+                self.spawn(names, async move {
+                    run.await_previous().await;
+                    let _turn = turn.lock().await;
+                    run.run().await;
+                });
+            }
         }
     }
-    jobs
 }

@@ -13,6 +13,7 @@ mod link_reader;
 mod link_watch;
 mod links;
 pub mod mesos_masters;
+mod moments;
 mod operations;
 mod operator_stream;
 mod outbox;
@@ -56,6 +57,7 @@ use tokio::sync::{oneshot, watch};
 
 pub use cluster_servers::Gateways;
 pub use handle::{Handle, LINK_LIMITS, STREAM_LIMITS, Stopped, StreamReceiver, WATCH_LIMITS};
+pub use moments::ManualBackups;
 pub use operations::OperationBoard;
 pub use operator_stream::OperatorStreamItem;
 pub use outbox::Limits;

@@ -6,8 +6,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use http::StatusCode;
 use model::AgentId;
+use model::releases::ReleaseSummary;
 use model::volumes::backups::{LONGEST_PAUSE, Target};
-use model::volumes::marks::{Marking, Reverted};
+use model::volumes::marks::Marking;
 use model::volumes::transfers::{Member, Order, Progress, Replacement, Stamp, Step, Transfer, VolumeRef};
 use security::{Sealed, SecretsKeys};
 use serde_json::json;
@@ -95,17 +96,20 @@ pub(crate) fn seal_target(keys: &SecretsKeys, target: &Target) -> Result<StoredT
 }
 
 /// Fails in a rehearsal.
-fn require_writable(view: &View) -> Result<()> {
+pub(super) fn require_writable(view: &View) -> Result<()> {
     if view.volumes.is_read_only { Err(refused(READ_ONLY)) } else { Ok(()) }
 }
 
 /// What an agent needs to place its backups, and to tell this cluster's from those of others.
-fn stamp_for(view: &View, agent: &str) -> Option<Stamp> {
+fn stamp_for(view: &View, order: &Order) -> Option<Stamp> {
+    let agent = order.transfer.agent_id.as_str();
+    let stack = order.members.iter().find_map(|member| view.stacks.get(&member.moment.as_ref()?.stack));
     Some(Stamp {
         line: view.volumes.line()?.clone(),
         host: view.agents.get(agent).map(|row| row.facts.info.hostname.clone()).unwrap_or_default(),
         time_ms: unix_millis(clock::now().wall),
         is_read_only: view.volumes.is_read_only,
+        release: stack.and_then(|stack| stack.running_release()).map(ReleaseSummary::tag),
     })
 }
 
@@ -232,23 +236,6 @@ impl Transfers {
         Ok(target)
     }
 
-    /// The volumes of a backup.
-    pub async fn members(&self, transfer: &Transfer) -> Result<Vec<Member>> {
-        let view = self.handle.view().await?;
-        let agent = view.agents.get(transfer.agent_id.as_str()).ok_or(TunnelError::Away)?;
-        if view.volumes.is_reverted(&transfer.agent_id, &transfer.volume) {
-            return Err(refused(Reverted(transfer.volume.to_string())));
-        }
-
-        let sources = view.volumes.sources(std::iter::once(&**agent));
-        let source = sources
-            .iter()
-            .find(|source| source.agent == transfer.agent_id && source.member.volume == transfer.volume);
-        Ok(source
-            .ok_or_else(|| refused(format!("the agent has no volume {}", transfer.volume)))?
-            .group(&sources))
-    }
-
     /// Adds the backup target and the marks to an order if its step needs them, and sends it.
     async fn dispatch(&self, order: &mut Order) -> Result<Progress> {
         let Transfer { agent_id, volume, step, .. } = &order.transfer;
@@ -265,9 +252,9 @@ impl Transfers {
         };
         if order.target.is_some() {
             let view = self.handle.view().await?;
-            order.stamp = stamp_for(&view, agent_id);
+            order.stamp = stamp_for(&view, order);
         }
-        if matches!(step, Step::Backup | Step::Install { .. } | Step::Accept) {
+        if matches!(step, Step::Backup | Step::Install { .. } | Step::Reinstall { .. } | Step::Accept) {
             let view = self.handle.view().await?;
             order.marking = Some(marking_for(&view, order));
         }
@@ -374,9 +361,9 @@ impl Transfers {
 
     /// Follows a transfer until its result is recorded, and returns whether it has succeeded. The agent delays its
     /// answers meanwhile.
-    pub async fn follow(self, transfer: Transfer, members: Vec<Member>) -> bool {
+    pub async fn follow(self, transfer: Transfer) -> bool {
         loop {
-            match Box::pin(self.advance(transfer.clone(), members.clone())).await {
+            match Box::pin(self.advance(transfer.clone(), Vec::new())).await {
                 Ok(Progress { outcome: None, .. }) => {}
                 ended => return ended.is_ok_and(|progress| matches!(progress.outcome, Some(Ok(_)))),
             }

@@ -10,6 +10,7 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use model::named_volumes::VolumePath;
+use model::stack_restores::VolumeData;
 use serde::{Deserialize, Serialize};
 
 use super::project_records::{load, store};
@@ -25,6 +26,9 @@ struct Receipt {
     run: String,
     /// `None` for a new volume, whose receipt arrives in the same rename as its data.
     data: Option<Inode>,
+    /// The entry of the trash that gets the volume's former data.
+    #[serde(default)]
+    displaced: Option<String>,
 }
 
 /// What identifies a directory across renames and reboots.
@@ -48,14 +52,23 @@ impl Inode {
 
 /// Writes the receipt of a new volume into its staged directory.
 pub(super) fn announce_volume(staged: &Path, run: &str) -> Result<(), NamedVolumeError> {
-    store(staged, RECEIPT_FILE, &Receipt { run: run.to_owned(), data: None })
+    store(staged, RECEIPT_FILE, &Receipt { run: run.to_owned(), data: None, displaced: None })
 }
 
 /// Writes the receipt for `new_data`, which is about to become the data of the volume in `directory`.
-pub(super) fn announce_data(directory: &Path, new_data: &Path, run: &str) -> Result<(), NamedVolumeError> {
+pub(super) fn announce_data(
+    directory: &Path,
+    new_data: &Path,
+    run: &str,
+    displaced: Option<&str>,
+) -> Result<(), NamedVolumeError> {
     let inode =
         Inode::at(new_data)?.ok_or_else(|| failed("find", new_data, io::ErrorKind::NotFound.into()))?;
-    store(directory, RECEIPT_FILE, &Receipt { run: run.to_owned(), data: Some(inode) })
+    store(
+        directory,
+        RECEIPT_FILE,
+        &Receipt { run: run.to_owned(), data: Some(inode), displaced: displaced.map(str::to_owned) },
+    )
 }
 
 impl NamedVolumes {
@@ -66,6 +79,27 @@ impl NamedVolumes {
         run: &str,
     ) -> Result<Option<String>, NamedVolumeError> {
         let _guard = lock_for_change();
+        if self.find_receipt(path, run)?.is_none() {
+            return Ok(None);
+        }
+        Ok(Some(self.read_id(path)?.map_or_else(|| self.write_id(path, None), Ok)?))
+    }
+
+    /// Like [`Self::find_installed`], but returns where the volume's former data is.
+    pub(crate) fn find_displaced(
+        &self,
+        path: &VolumePath,
+        run: &str,
+    ) -> Result<Option<VolumeData>, NamedVolumeError> {
+        let _guard = lock_for_change();
+        Ok(self.find_receipt(path, run)?.map(|receipt| match receipt {
+            Receipt { displaced: Some(id), .. } => VolumeData::Replaced(id),
+            Receipt { data: Some(_), .. } => VolumeData::Unused,
+            Receipt { data: None, .. } => VolumeData::Lost,
+        }))
+    }
+
+    fn find_receipt(&self, path: &VolumePath, run: &str) -> Result<Option<Receipt>, NamedVolumeError> {
         let directory = self.directory(path);
         let receipt: Option<Receipt> =
             load(&directory, RECEIPT_FILE).map_err(|error| failed("read", &directory, error))?;
@@ -79,7 +113,7 @@ impl NamedVolumes {
         // The last process may have exited between the rename and its sync.
         let synced = File::open(&directory).and_then(|handle| Ok(rustix::fs::syncfs(handle)?));
         synced.map_err(|error| failed("write", &directory, error))?;
-        Ok(Some(self.read_id(path)?.map_or_else(|| self.write_id(path, None), Ok)?))
+        Ok(Some(receipt))
     }
 }
 
@@ -118,7 +152,7 @@ mod tests {
 
             // The agent is killed between the receipt and the rename, and then just after the rename.
             let new_data = stage("third").join("data");
-            announce_data(&directory, &new_data, "third").unwrap();
+            announce_data(&directory, &new_data, "third", None).unwrap();
             assert_eq!(installed("third"), None);
             fs::rename(directory.join("data"), work.path().join("old")).unwrap();
             fs::rename(new_data, directory.join("data")).unwrap();

@@ -9,7 +9,7 @@ use model::named_volumes::{VolumePath, is_volume_id};
 use model::problems::{Problem, ProblemKind, Subject};
 use model::volumes::transfers::VolumeRef;
 use rustix::fs::{CWD, RenameFlags};
-use security::access::TeamId;
+use security::access::{AccessRecord, TeamId};
 
 use super::late_fill::FILLING;
 use super::project_records::exchange;
@@ -17,7 +17,7 @@ use super::receipt::{announce_data, announce_volume};
 use super::{ID_FILE, NamedVolumeError, NamedVolumes, lock_for_change};
 use crate::service::checkpoint::{Directories, failed, remove_tree, replace_bytes};
 use crate::service::random::random;
-use crate::service::trash::Trash;
+use crate::service::trash::{Trash, TrashEntry};
 use crate::service::volume_dirs::{VOLUME_MODE, rename};
 
 /// A symlink whose target is the seal's token. Unlike a file, it needs no block on a full disk.
@@ -25,6 +25,19 @@ const SEAL: &str = "sealed";
 /// Lists the ids of the copies that this one has replaced. It outlasts a restore of the cluster,
 /// which makes the master forget which copy is the newer one.
 const REPLACES_FILE: &str = "replaces";
+
+/// Swaps the data of the volume in `directory` and of an entry of the trash, in one rename.
+fn swap_data(directory: &Path, entry: &TrashEntry, run: &str) -> Result<(), NamedVolumeError> {
+    let (data, new_data) = (directory.join("data"), entry.path.join("data"));
+    announce_data(directory, &new_data, run, Some(&entry.id))?;
+
+    let swap = || {
+        rustix::fs::renameat_with(CWD, &new_data, CWD, &data, RenameFlags::EXCHANGE)
+            .map_err(|errno| failed("replace", &data, errno.into()))
+    };
+    Directories::write_in(&entry.path, || Directories::write_in(directory, swap))?;
+    exchange(directory, &entry.path)
+}
 
 impl NamedVolumes {
     /// The real path of a volume's data; `None` before its first use.
@@ -141,24 +154,48 @@ impl NamedVolumes {
 
         // The rest of an interrupted fill must not join the new data.
         remove_tree(&directory.join(FILLING))?;
-        announce_data(&directory, &new_data, run)?;
         self.unseal(path)?;
         self.confirm(path)?;
 
         if data.exists() {
             // The new data passes through the trash, so the old data is never in a directory that a restart empties.
-            let trashed = trash.keep(&VolumeRef::named(path), staged, team)?.path;
-            let swap = || {
-                rustix::fs::renameat_with(CWD, trashed.join("data"), CWD, &data, RenameFlags::EXCHANGE)
-                    .map_err(|errno| failed("replace", &data, errno.into()))
-            };
-            Directories::write_in(&trashed, || Directories::write_in(&directory, swap))?;
-            exchange(&directory, &trashed)?;
+            swap_data(&directory, &trash.keep(&VolumeRef::named(path), staged, team)?, run)?;
         } else {
+            announce_data(&directory, &new_data, run, None)?;
             rename(&new_data, &data)?;
             exchange(&directory, staged)?;
         }
 
+        Ok(self.read_id(path)?.map_or_else(|| self.write_id(path, None), Ok)?)
+    }
+
+    /// Swaps the data of a volume and of its replaced copy with this id, and returns the id of the volume.
+    pub(crate) fn reinstall(
+        &self,
+        path: &VolumePath,
+        id: &str,
+        run: &str,
+        grants: &AccessRecord,
+    ) -> Result<String, NamedVolumeError> {
+        let _guard = lock_for_change();
+        self.require_unused(path)?;
+        // Fails if the volume is missing.
+        self.data(path)?;
+
+        let directory = self.directory(path);
+        let is_wanted = |entry: &TrashEntry| {
+            entry.id == id && entry.volume == path.to_string() && !entry.is_of_deleted_team(grants)
+        };
+        let swap = |entry: &TrashEntry| {
+            remove_tree(&directory.join(FILLING))?;
+            self.confirm(path)?;
+            swap_data(&directory, entry, run)
+        };
+        if !Trash::new(&self.paths).refill(is_wanted, swap)? {
+            return Err(
+                failed("find the replaced copy", Path::new(id), std::io::ErrorKind::NotFound.into()).into()
+            );
+        }
         Ok(self.read_id(path)?.map_or_else(|| self.write_id(path, None), Ok)?)
     }
 
@@ -218,6 +255,33 @@ mod tests {
     use super::*;
     use crate::service::named_volumes::Claim;
     use crate::service::paths::Paths;
+
+    #[test]
+    fn a_replaced_copy_and_its_volume_swap_their_data() {
+        let work = tempfile::tempdir().unwrap();
+        let volumes = NamedVolumes::new(&Paths::new(work.path()));
+        let [path, other] = ["/shop/data", "/shop/other"].map(|path| path.parse::<VolumePath>().unwrap());
+        for (path, text) in [(&other, "other"), (&path, "old"), (&path, "new")] {
+            let staged = work.path().join(text);
+            fs::create_dir_all(staged.join("data")).unwrap();
+            fs::write(staged.join("data/file"), text).unwrap();
+            volumes.install(path, &staged, text, true, None).unwrap();
+        }
+        let displaced = volumes.find_displaced(&path, "new").unwrap();
+        let Some(model::stack_restores::VolumeData::Replaced(id)) = &displaced else {
+            panic!("{displaced:?}")
+        };
+
+        let grants = AccessRecord::default();
+        assert!(volumes.reinstall(&other, id, "stolen", &grants).is_err());
+        for (run, expected) in [("undo", "old"), ("redo", "new")] {
+            assert_eq!(volumes.find_displaced(&path, run).unwrap(), None);
+            volumes.reinstall(&path, id, run, &grants).unwrap();
+
+            assert_eq!(fs::read_to_string(volumes.directory(&path).join("data/file")).unwrap(), expected);
+            assert_eq!(volumes.find_displaced(&path, run).unwrap(), displaced);
+        }
+    }
 
     #[test]
     fn replaced_data_is_kept_and_a_sealed_volume_has_no_writer() {

@@ -71,6 +71,8 @@ fn describe_part(set: &Snapshot, member: &Member, part: SetPart, bytes: u64) -> 
     snapshot.backup.copy.clone_from(&member.copy);
     snapshot.backup.replaces.clone_from(&member.replaces);
     snapshot.backup.bytes = bytes;
+    snapshot.backup.moment.clone_from(&member.moment);
+    snapshot.backup.release.take_if(|_| member.moment.is_none());
     snapshot
 }
 
@@ -289,7 +291,14 @@ impl Transfers {
         let mut set = listing.next(host, clock.now_ms());
         set.backup.set = hex::encode(random::<8>());
         set.backup.job.clone_from(&order.transfer.job);
+        set.backup.release.clone_from(&lock(&job.release));
         let host_flag = format!("--host={VOLUME_HOST}");
+
+        job.progress.send_modify(|progress| {
+            // A read in place may start over.
+            progress.has_thawed = snapshots.iter().all(|snapshot| snapshot.in_place().is_none());
+            progress.release.clone_from(&set.backup.release);
+        });
 
         let probe_at = Cell::new(Some(Instant::now() + PROBE_DELAY));
         let check = || -> Result<()> {

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use locking::lock;
+use model::releases::ReleaseTag;
 use model::volumes::transfers::{CHUNK_BYTES, Progress, Step, Transfer};
 use tokio::sync::watch;
 
@@ -36,6 +37,8 @@ pub(crate) struct Job {
     pub(super) progress: watch::Sender<Progress>,
     /// Complete data that waits to be installed.
     pub(super) staged: Mutex<Option<Staging>>,
+    /// The release that all of its orders have named. A deploy may begin while a backup copies ahead.
+    pub(super) release: Mutex<Option<ReleaseTag>>,
     requests: Mutex<VecDeque<u64>>,
     touched: Mutex<Instant>,
     is_cancelled: AtomicBool,
@@ -66,6 +69,7 @@ impl Job {
             step: transfer.step.clone(),
             progress: watch::Sender::new(Progress { run, ..Progress::default() }),
             staged: Mutex::default(),
+            release: Mutex::default(),
             requests: Mutex::new(VecDeque::from([transfer.request])),
             touched: Mutex::new(Instant::now()),
             is_cancelled: AtomicBool::new(false),

@@ -183,8 +183,12 @@ impl Transfers {
             }
         }
 
+        let release = order.stamp.as_ref().and_then(|stamp| stamp.release.clone());
         match jobs.get(&key) {
-            Some(job) if job.join(transfer) => return Ok((job.clone(), false)),
+            Some(job) if job.join(transfer) => {
+                lock(&job.release).take_if(|first| release.as_ref() != Some(first));
+                return Ok((job.clone(), false));
+            }
             Some(job) if job.is_running() => {
                 return Err(refused(format!(
                     "another transfer of {} is running; try again later",
@@ -205,6 +209,7 @@ impl Transfers {
         }
 
         let (job, stream) = Job::open(transfer)?;
+        *lock(&job.release) = release;
         let job = Arc::new(job);
         let transfers = self.clone();
         let running_job = job.clone();
@@ -240,11 +245,13 @@ impl Transfers {
 
     /// Whether a transfer installs a named volume, and the receipts show that its data is not in place.
     fn has_installed_nothing(&self, transfer: &Transfer) -> bool {
-        let (Step::Install { staged, .. }, Some(path)) = (&transfer.step, transfer.volume.path()) else {
-            return false;
+        let run = match &transfer.step {
+            Step::Install { staged, .. } if staged.starts_with(RUN_PREFIX) => staged,
+            Step::Reinstall { run, .. } => run,
+            _ => return false,
         };
-        staged.starts_with(RUN_PREFIX)
-            && matches!(NamedVolumes::new(&self.paths).find_installed(&path, staged), Ok(None))
+        let store = NamedVolumes::new(&self.paths);
+        transfer.volume.path().is_some_and(|path| matches!(store.find_installed(&path, run), Ok(None)))
     }
 
     /// The job with this [run](Progress::run). Also keeps all jobs with the same name from expiring.

@@ -5,6 +5,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 
 use locking::lock;
+use model::named_volumes::VolumePath;
 use model::volumes::backups::DEFAULT_MAX_PAUSE;
 use model::volumes::transfers::{Order, Step, Transfer, VolumeRef};
 use security::access::{Object, TeamId};
@@ -61,6 +62,18 @@ impl Transfers {
                     self.raise_marks(order, job, &[volume], 0);
                 }
                 return Ok(id);
+            }
+            (Step::Reinstall { id, run }, Some(path)) => {
+                let id = self.reinstall(job, &path, id, run)?;
+                self.raise_marks(order, job, &[volume], 0);
+                return Ok(id);
+            }
+            (Step::FindInstall { run }, Some(path)) => {
+                let displaced = store.find_displaced(&path, run)?;
+                job.progress.send_modify(|progress| progress.displaced = displaced);
+            }
+            (Step::Reinstall { .. } | Step::FindInstall { .. }, None) => {
+                return Err(refused("this is not a named volume"));
             }
             (Step::Accept, _) => self.accept(order, job)?,
             (Step::CopyOrphan { role }, _) => return self.copy_orphan(job, volume, role),
@@ -134,6 +147,19 @@ impl Transfers {
         let mut tar = archive::pack(&data, Some(&copy.staging.0))?;
         tar.stdout(OwnedFd::from(stream.try_clone()?));
         snapshot::run(job, &mut tar, check)
+    }
+
+    /// Gives a named volume the data of its replaced copy, unless this run has done that, and returns the volume's id.
+    fn reinstall(&self, job: &Job, path: &VolumePath, id: &str, run: &str) -> Result<String> {
+        let store = NamedVolumes::new(&self.paths);
+        self.await_unused(job, &VolumeRef::named(path))?;
+
+        // A running copy must not see the swap, and a second swap would revert it.
+        let _turn = lock(&self.pause_turn);
+        if let Some(id) = store.find_installed(path, run)? {
+            return Ok(id);
+        }
+        Ok(store.reinstall(path, id, run, &self.policy.now().grants)?)
     }
 
     /// Makes the data that the job `run` has staged the content of a named volume, and returns the volume's id. For a

@@ -234,6 +234,20 @@ impl Trash {
         Ok(entry)
     }
 
+    /// Lets `fill` give a replaced copy other data, which no purge can interrupt. Returns false if there is no such entry.
+    pub(super) fn refill<E: From<CheckpointError>>(
+        &self,
+        is_wanted: impl Fn(&TrashEntry) -> bool,
+        fill: impl FnOnce(&TrashEntry) -> Result<(), E>,
+    ) -> Result<bool, E> {
+        let _guard = lock(&LOCK);
+        let Some(entry) = self.find(|entry| entry.is_kept && is_wanted(entry)) else { return Ok(false) };
+
+        let entry = TrashEntry { destroyed: now_secs(), age: Some(0.0), ..entry };
+        self.store(&entry)?;
+        fill(&entry).map(|()| true)
+    }
+
     /// Adds the copy of an orphaned directory, which is about to be assigned. Returns its id.
     pub(super) fn add_copy(
         &self,

@@ -16,8 +16,8 @@ use stack::Clients;
 
 use super::project::Scope;
 use super::ps::app_rows;
-use super::services::all_jobs;
 use super::{format_argument, is_json, redundant, switch, with_clients};
+use stack::rollout::stopping::all_jobs;
 
 pub(super) use super::ps::FLAGS;
 

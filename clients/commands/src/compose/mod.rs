@@ -1,5 +1,6 @@
 //! `tepui compose …`: Docker Compose's commands, as a thin layer over those for stacks, apps and tasks.
 
+mod backup;
 mod build;
 mod config;
 mod cp;
@@ -23,6 +24,7 @@ mod pull_agents;
 mod push;
 mod replica;
 mod restart;
+mod restore;
 mod rollback;
 mod run;
 mod scale;
@@ -67,7 +69,7 @@ macro_rules! verbs {
 
 const VERBS: &[Verb] = verbs![
     up, down, ps, logs, exec, run, restart, stop, start, create, kill, delete, wait, cp, top, stats, port,
-    pull, build, push, scale, images, events, list, history, rollback
+    pull, build, push, scale, images, events, list, history, rollback, backup, restore
 ];
 
 /// A flag without a value that only the command line sets.

@@ -39,7 +39,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         let tasks = clients.master.tasks().await?;
         let task = select_one(&scope, &tasks, service, matches)?;
 
-        let apps = Services::fetch(clients, &scope).await?.apps;
+        let apps = Services::fetch(clients, &scope).await?.0.apps;
         let mut ports = apps
             .iter()
             .flat_map(|app| ports_of(app, app.tasks.iter().find(|instance| instance.id == task.id)));

@@ -238,7 +238,8 @@ pub(super) async fn rows(clients: &Clients, scope: &Scope) -> anyhow::Result<Vec
 }
 
 async fn rows_with_stand_ins(clients: &Clients, scope: &Scope) -> anyhow::Result<Vec<Row>> {
-    let Services { apps, jobs } = Services::fetch(clients, scope).await?;
+    let Services(stack::rollout::stopping::Workloads { apps, jobs }) =
+        Services::fetch(clients, scope).await?;
     let all_tasks = Box::pin(clients.master.tasks()).await?;
     let mut tasks = scope.tasks(&all_tasks);
 

@@ -5,26 +5,23 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::ensure;
-use api::PathId;
 use api::definition::{AppDefinition, Definition};
-use client::stack_apps::{
-    StackApps, change_pod, refuse_start, scale_change, schedule_change, start_change, stop_change,
-};
-use client::{Accepted, App, Marathon, Optional as _, Permissions, WithJson, app_path, escape, pod_path};
+use client::stack_apps::{StackApps, refuse_start, scale_change, start_change, stop_change};
+use client::{App, Permissions, WithJson, escape};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::CommandResult;
 use command_line::print::{self, visible};
-use compose::stack::LABEL;
 use http::Method;
 use model::stacks::StackChange;
 use serde_json::{Value, json};
 use stack::Clients;
 use stack::logic::health::outages::Outages;
 use stack::read::feed::Feed;
-use stack::read::outages::{self, Unconfirmed};
+use stack::read::outages;
 use stack::rollout::record::Lease;
 use stack::rollout::restart::RestartRelease;
-use stack::rollout::watch;
+pub(super) use stack::rollout::stopping::{QUERY, fail_with, job_name, put, stop_jobs, tiers, user_stop};
+use stack::rollout::stopping::{Workloads, change_schedules, stop};
 use tokio::time::{Instant, timeout_at};
 
 use super::project::Scope;
@@ -44,9 +41,7 @@ pub(super) const FLAGS: FlagSet = FlagSet::of::<ChangeFlags>();
 
 /// How long `start` and `restart` watch the new instances for a crash.
 const CRASH_WATCH: Duration = Duration::from_millis(500);
-/// The parameters of each change.
-pub(super) const QUERY: &str = "force=true&awaitPorts=true&checkSecrets=true";
-/// The same if new instances needn't open the ports of the old ones.
+/// Like [`QUERY`], if new instances needn't open the ports of the old ones.
 pub(super) const UNGATED_QUERY: &str = "force=true&checkSecrets=true";
 
 #[derive(Clone, Copy)]
@@ -62,39 +57,29 @@ pub(super) enum Change<'a> {
 }
 
 /// The selected services.
-pub(super) struct Services {
-    pub apps: Vec<WithJson<App>>,
-    /// The definitions of the jobs.
-    pub jobs: Vec<Value>,
-}
+pub(super) struct Services(pub Workloads);
 
-pub(super) fn job_name(job: &Value) -> &str {
-    job["name"].as_str().unwrap_or_default()
-}
+impl std::ops::Deref for Services {
+    type Target = Workloads;
 
-/// The jobs of all stacks.
-pub(super) async fn all_jobs(clients: &Clients) -> anyhow::Result<Vec<Value>> {
-    let mut jobs = match clients.chronos.get::<Vec<Value>>("/jobs").await {
-        jobs if clients.is_chronos_optional => jobs.if_running()?.unwrap_or_default(),
-        jobs => jobs?,
-    };
-    jobs.retain(|job| job["labels"][LABEL].is_string());
-    Ok(jobs)
+    fn deref(&self) -> &Workloads {
+        &self.0
+    }
 }
 
 impl Services {
     pub async fn fetch(clients: &Clients, scope: &Scope) -> anyhow::Result<Services> {
-        let mut apps = clients.marathon.get::<StackApps>(StackApps::PATH).await?.of_stack(&scope.stack);
+        let Workloads { mut apps, mut jobs } = Box::pin(Workloads::fetch(clients, &scope.stack)).await?;
         apps.retain(|app| scope.has(&scope.name_of(&app.id)));
         for WithJson { typed: app, .. } in &mut apps {
             app.dependencies.extend(scope.dependencies_of(&app.id));
         }
-        let mut jobs = all_jobs(clients).await?;
-        jobs.retain(|job| job["labels"][LABEL] == scope.stack && scope.has(&scope.name_of(job_name(job))));
+        jobs.retain(|job| scope.has(&scope.name_of(job_name(job))));
+
         if apps.is_empty() && jobs.is_empty() {
             Box::pin(stack::read::access::require_role(&clients.master, &scope.stack)).await?;
         }
-        Ok(Services { apps, jobs })
+        Ok(Services(Workloads { apps, jobs }))
     }
 
     pub fn names(&self, scope: &Scope) -> BTreeSet<String> {
@@ -102,45 +87,11 @@ impl Services {
         ids.map(|id| scope.name_of(id)).collect()
     }
 
-    pub fn definitions(&self) -> impl Iterator<Item = Definition> {
-        let apps = self.apps.iter().map(|app| Definition::of_app(&app.json));
-        apps.chain(self.jobs.iter().map(Definition::of_job))
-    }
-
     /// Whether an app depends on another selected one, and so may exit until that accepts connections.
     pub fn has_dependencies(&self, id: &str) -> bool {
         let app = self.apps.iter().find(|app| app.id == id);
         app.is_some_and(|app| self.apps.iter().any(|other| app.dependencies.contains(&other.id)))
     }
-}
-
-/// Groups apps so that each comes after its dependencies.
-pub(super) fn tiers(apps: &[WithJson<App>]) -> Vec<Vec<&WithJson<App>>> {
-    let mut remaining: Vec<&WithJson<App>> = apps.iter().collect();
-    let mut tiers = Vec::new();
-    while !remaining.is_empty() {
-        let ids: BTreeSet<String> = remaining.iter().map(|app| app.id.clone()).collect();
-        let tier: Vec<_> =
-            remaining.extract_if(.., |app| app.dependencies.iter().all(|id| !ids.contains(id))).collect();
-        // An empty tier means a dependency cycle, so all remaining apps form the last tier.
-        tiers.push(if tier.is_empty() { std::mem::take(&mut remaining) } else { tier });
-    }
-    tiers
-}
-
-/// Sends a partial update of an app or a pod, overriding any deployment in progress.
-pub(super) async fn put(
-    marathon: &Marathon,
-    app: &App,
-    change: &Value,
-    query: &str,
-) -> anyhow::Result<Accepted> {
-    let id = PathId::new(&app.id);
-    let (path, body) = match app.pod {
-        Some(_) => (pod_path(&id), change_pod(marathon.get(&pod_path(&id)).await?, change)),
-        None => (app_path(&id), change.clone()),
-    };
-    Ok(marathon.send(Method::PUT, &format!("{path}?{query}"), Some(&body)).await?)
 }
 
 pub(super) fn run(flags: &Flags, scope: &Scope, kind: Change<'_>) -> CommandResult {
@@ -183,7 +134,11 @@ pub(super) async fn change(
         hooked =
             HookedTasks::read(&clients.master, &scope.stack, &Vec::from_iter(services.definitions())).await?;
         match kind {
-            Change::Stop | Change::End => stop(clients, scope, &services).await?,
+            // Having nothing to stop is not an error, as in Docker Compose.
+            Change::Stop | Change::End if services.names(scope).is_empty() => {
+                print::note(format_args!("{}: nothing to stop", scope.stack));
+            }
+            Change::Stop | Change::End => stop(clients, &scope.stack, &services).await?,
             Change::Kill(signal) => super::kill::stop(clients, scope, &services, signal).await?,
             Change::Start => {
                 start(clients, scope, &services, None).await?;
@@ -231,82 +186,6 @@ async fn check_access(clients: &Clients, stack: &str) -> anyhow::Result<()> {
     let Permissions { allowed, .. } = clients.master.get(&path).await?;
     ensure!(allowed, "you may not change apps at /{stack}; `tepui compose ls` lists your stacks");
     Ok(())
-}
-
-/// Fails with a line for each error, if there are any.
-pub(super) fn fail_with(errors: Vec<anyhow::Error>) -> anyhow::Result<()> {
-    let lines: Vec<String> = errors.into_iter().map(|error| format!("{error:#}")).collect();
-    ensure!(lines.is_empty(), "{}", lines.join("\n"));
-    Ok(())
-}
-
-/// Stops or starts the scheduled services among these jobs.
-async fn change_schedules(clients: &Clients, jobs: &[Value], stops: bool) -> anyhow::Result<()> {
-    for change in jobs.iter().filter_map(|job| schedule_change(job, stops)) {
-        clients.chronos.send(Method::POST, "/iso8601", Some(&change)).await?;
-        let state = if stops { "stopped" } else { "runs on its schedule again" };
-        print::note(format_args!("{}: {state}", visible(job_name(&change))));
-    }
-    Ok(())
-}
-
-/// Stops the schedules, so that no new run starts, and then kills the runs of all jobs.
-pub(super) async fn stop_jobs(clients: &Clients, services: &Services) -> anyhow::Result<()> {
-    change_schedules(clients, &services.jobs, true).await?;
-    for job in &services.jobs {
-        clients.chronos.send(Method::DELETE, &format!("/task/kill/{}", escape(job_name(job))), None).await?;
-    }
-    Ok(())
-}
-
-/// The change that stops an app. Tells the user if a deploy has stopped it already.
-pub(super) fn user_stop(app: &App) -> Option<Value> {
-    if let Some(state) = refuse_start(app) {
-        print::note(visible(&state));
-    }
-    stop_change(app)
-}
-
-/// Stops the jobs, then stops the apps in reverse dependency order, waiting for each tier. Fails at the end if one of
-/// them may still write to its data.
-async fn stop(clients: &Clients, scope: &Scope, services: &Services) -> anyhow::Result<()> {
-    // Having nothing to stop is not an error, as in Docker Compose.
-    if services.names(scope).is_empty() {
-        print::note(format_args!("{}: nothing to stop", scope.stack));
-    }
-
-    stop_jobs(clients, services).await?;
-    let mut errors = Vec::new();
-    if !services.jobs.is_empty() {
-        let unconfirmed = Box::pin(Unconfirmed::fetch(&clients.marathon, &clients.master)).await?;
-        errors.extend(
-            services.jobs.iter().filter_map(|job| unconfirmed.check_stop(&Definition::of_job(job)).err()),
-        );
-    }
-
-    for tier in tiers(&services.apps).into_iter().rev() {
-        let mut stopping = Vec::new();
-        for app in &tier {
-            if let Some(change) = user_stop(app) {
-                put(&clients.marathon, app, &change, QUERY).await?;
-                stopping.push(app.id.as_str());
-            }
-        }
-        watch::stopped(&clients.marathon, &scope.stack, stopping.clone()).await?;
-
-        // The apps that an earlier `stop` has scaled to 0 are checked too.
-        let unconfirmed = Box::pin(Unconfirmed::fetch(&clients.marathon, &clients.master)).await?;
-        for app in tier {
-            match unconfirmed.check_stop(&Definition::of_app(&app.json)) {
-                Ok(()) if stopping.contains(&app.id.as_str()) => {
-                    print::note(format_args!("{}: stopped", visible(&app.id)));
-                }
-                Ok(()) => {}
-                Err(error) => errors.push(error),
-            }
-        }
-    }
-    fail_with(errors)
 }
 
 /// The change that gives an app that was scaled to 0 the count in the files, or else one instance if it is named.

@@ -291,6 +291,8 @@ mod tests {
     use compose::Options;
     use serde_json::json;
 
+    use stack::rollout::stopping::Workloads;
+
     use super::*;
 
     /// The work and the needs of each service, if `web` is launched and `migrate` has these labels.
@@ -310,12 +312,12 @@ mod tests {
             stdin: Some(file.into()),
             ..Options::default()
         };
-        let services = Services {
+        let services = Services(Workloads {
             apps: client::view(&json!([
                 {"id": "/shop/db"}, {"id": "/shop/search"}, {"id": "/shop/web", "dependencies": ["/shop/search"]},
             ])),
             jobs: vec![json!({"name": "shop-migrate", "labels": labels})],
-        };
+        });
         let scope = Scope::select(Vec::new(), &options).unwrap();
         let launches = BTreeMap::from([("/shop/web", Launch::Restart)]);
         let starts = Starts { scope: &scope, services: &services, launches, obstacles: BTreeMap::new() };
@@ -364,7 +366,7 @@ mod tests {
                     "dependencies": ["/shop/db", "/shop/vpn"],
                 },
             ]));
-            let services = Services { apps, jobs: Vec::new() };
+            let services = Services(Workloads { apps, jobs: Vec::new() });
             let mut launches = BTreeMap::from([("/shop/web", Launch::Restart)]);
             if is_launched {
                 launches.insert("/shop/vpn", Launch::Restart);

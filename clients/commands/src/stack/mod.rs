@@ -16,7 +16,7 @@ pub(crate) mod interaction;
 pub(crate) mod one_off;
 pub(crate) mod origin;
 pub(crate) mod outdated_files;
-mod planning;
+pub(crate) mod planning;
 pub mod rollback;
 pub(crate) mod stop_timeout;
 

@@ -113,7 +113,10 @@ pub(crate) fn execute(flags: &Flags, matches: &ArgMatches, project: &compose::Op
 
 /// The name in `-p`, or else that of the project. The files may be what has broken the stack, so if they can't be read,
 /// it is the only stack that was last applied from their directory.
-async fn find_stack(clients: &Clients, project: &compose::Options) -> Result<String, CommandError> {
+pub(crate) async fn find_stack(
+    clients: &Clients,
+    project: &compose::Options,
+) -> Result<String, CommandError> {
     let without_files = compose::Options { files: Vec::new(), ..project.clone() };
     if let Some(name) = files::name_without_files(&without_files)? {
         return Ok(name);
@@ -142,7 +145,7 @@ async fn find_stack(clients: &Clients, project: &compose::Options) -> Result<Str
     records.retain(|record| Path::new(&record.origin.directory) == directory);
     match &records[..] {
         [only] => Ok(only.name.clone()),
-        _ => Err(failed(anyhow!("{error:#}\ntepui: a rollback needs no files; name the stack with -p"))),
+        _ => Err(failed(anyhow!("{error:#}\ntepui: this command needs no files; name the stack with -p"))),
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! [`stack::volumes`] lists and copies them. This module adds the flags, the questions, and the names that users give.
 
-mod backup;
+pub(crate) mod backup;
 mod backups;
 mod create;
 mod delete;
@@ -38,7 +38,7 @@ use security::access::Path;
 use stack::rollout::volumes::post;
 use stack::volumes::{Kind, Volume, users};
 
-pub(crate) use session::confirm;
+pub(crate) use session::{CommandSession, confirm};
 pub use target::read_target;
 
 const COMMANDS: &[Member] = members![

@@ -11,9 +11,9 @@ use command_line::print::{self, visible};
 use command_line::signals::Signals;
 use futures_util::stream::{self, LocalBoxStream, StreamExt as _};
 use stack::volumes::jobs::JobSource;
-use stack::volumes::session::Session;
+use stack::volumes::session::{Interrupts, Session};
 
-pub(super) struct CommandSession<'a> {
+pub(crate) struct CommandSession<'a> {
     pub flags: &'a Flags,
     session: Session,
 }
@@ -32,9 +32,21 @@ impl<'a> CommandSession<'a> {
     }
 
     pub async fn open(flags: &'a Flags) -> anyhow::Result<CommandSession<'a>> {
+        CommandSession::open_with(flags, signals).await
+    }
+
+    /// For a command that handles signals itself. Its operations go on after one.
+    pub async fn open_without_signals(flags: &'a Flags) -> anyhow::Result<CommandSession<'a>> {
+        CommandSession::open_with(flags, || Ok(stream::pending().boxed_local())).await
+    }
+
+    async fn open_with(flags: &'a Flags, interrupts: Interrupts) -> anyhow::Result<CommandSession<'a>> {
         let marathon = Connection::new(flags).marathon().map_err(as_failure)?;
         let masters = Connection::new(flags).masters().map_err(as_failure)?;
-        Ok(CommandSession { flags, session: Box::pin(Session::connect(marathon, masters, signals)).await? })
+        Ok(CommandSession {
+            flags,
+            session: Box::pin(Session::connect(marathon, masters, interrupts)).await?,
+        })
     }
 }
 

@@ -10,4 +10,5 @@ pub mod order;
 pub mod placement;
 pub mod planner;
 pub mod release;
+pub mod restore;
 pub mod volumes;

@@ -59,8 +59,19 @@ impl<'a> Lease<'a> {
     /// Waits for the lease, or with `seizes` takes it from its holder.
     /// Also returns `Ok`, without holding the lease, if the master refuses access to the record.
     pub async fn acquire(&self, seizes: bool) -> anyhow::Result<()> {
+        self.acquire_by(if seizes { StackChange::Seize } else { StackChange::Acquire }).await
+    }
+
+    /// Like [`Lease::acquire`], but also while a restore is unfinished.
+    pub async fn acquire_for_restore(&self, seizes: bool) -> anyhow::Result<()> {
+        self.acquire_by(StackChange::AcquireForRestore { seizes }).await?;
+        anyhow::ensure!(self.is_held(), "you may not change the stack {}", self.name);
+        Ok(())
+    }
+
+    async fn acquire_by(&self, change: StackChange) -> anyhow::Result<()> {
         loop {
-            match self.send(if seizes { StackChange::Seize } else { StackChange::Acquire }).await {
+            match self.send(change.clone()).await {
                 Ok(()) => {
                     self.is_held.store(true, Ordering::Relaxed);
                     return Ok(());

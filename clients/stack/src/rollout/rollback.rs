@@ -141,7 +141,7 @@ impl Rollback {
         Ok(rollback)
     }
 
-    async fn plan(
+    pub(super) async fn plan(
         clients: &Clients,
         lease: &Lease<'_>,
         restored: Restored,
@@ -228,6 +228,7 @@ impl Rollback {
             self.plan.broken.deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         }
 
+        progress::result(self.describe().trim_end_matches('\n'));
         let (message, outcome) = with_timeout(timeout, Box::pin(self.run(clients, lease))).await?;
         if let Some(error) = outcome.shortfall.describe(&self.plan, &message) {
             // After a failure in the history, the next rollback would resume this one.
@@ -238,10 +239,13 @@ impl Rollback {
     }
 
     /// Deploys the release, and records it.
-    async fn run(&self, clients: &Clients, lease: &Lease<'_>) -> anyhow::Result<(String, Outcome)> {
+    pub(super) async fn run(
+        &self,
+        clients: &Clients,
+        lease: &Lease<'_>,
+    ) -> anyhow::Result<(String, Outcome)> {
         let Rollback { restored, plan, stays, further_back, .. } = self;
         let number = restored.summary.number;
-        progress::result(self.describe().trim_end_matches('\n'));
 
         // The origin keeps its services until the end, since they tell which apps the last apply has stopped.
         lease
@@ -363,6 +367,7 @@ async fn return_to_last_good(
     rollback.excuse(&failed_plan.broken.excused);
     rollback.plan.broken.limits_wait = true;
     lease.record_failure(cause).await?;
+    progress::result(rollback.describe().trim_end_matches('\n'));
     let result = Box::pin(rollback.run(clients, lease)).await;
     let is_success = result.is_ok();
     let message = result.map_or_else(|error| format!("{error:#}"), |(message, _)| message);

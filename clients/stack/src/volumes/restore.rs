@@ -221,11 +221,14 @@ pub fn warn_of_different_moments(volumes: &[Volume], chosen: &[&Choice]) {
             let is_tied = !users(other).is_disjoint(&users(choice))
                 || was_with(choice, other)
                 || was_with(other, choice);
-            is_tied && other.backup.time_ms != choice.backup.time_ms
+            match choice.backup.moment.as_ref().zip(other.backup.moment.as_ref()) {
+                Some((first, second)) if first.stack == second.stack => first.id != second.id,
+                _ => is_tied && other.backup.time_ms != choice.backup.time_ms,
+            }
         };
         if let Some(other) = chosen[..index].iter().find(is_apart) {
             progress::note(format_args!(
-                "warning: {} and {} have the same users, but their last backups are of different moments; a schedule that \
+                "warning: {} and {} belong together, but their last backups are of different moments; a schedule that \
                  covers both saves them together",
                 other.volume, choice.volume
             ));

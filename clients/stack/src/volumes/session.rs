@@ -10,8 +10,9 @@ use futures_util::stream::LocalBoxStream;
 use http_client::HttpRequest;
 use hyper::body::Bytes;
 use model::overview::VolumeState;
+use model::stacks::StackRecord;
 use model::volumes::backups::BackupOverview;
-use model::volumes::transfers::{CHUNK_BYTES, Progress, Step, Transfer, VolumeRef};
+use model::volumes::transfers::{CHUNK_BYTES, Progress, STACK_JOB, Step, Transfer, VolumeRef};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 use wire::media;
@@ -128,15 +129,52 @@ impl Session {
         Ok(up.iter().find(is_default).cloned())
     }
 
-    /// Backs up a volume and the other scheduled volumes of its users. Returns the job's result, and that in words.
+    /// Backs up a volume and those that belong to its moment. Returns the job's result, and that in words.
     pub async fn back_up(
         &self,
         volume: &Volume,
         max_pause: Option<Duration>,
     ) -> anyhow::Result<(Progress, String)> {
+        Box::pin(self.run_backup(volume, "backup", max_pause)).await
+    }
+
+    /// Like [`Session::back_up`], for all volumes of a stack that need backups. Fails if one of them has none.
+    pub async fn back_up_stack(
+        &self,
+        stack: &StackRecord,
+        max_pause: Option<Duration>,
+    ) -> anyhow::Result<(Progress, String)> {
+        let mut volumes = self.volumes().await?;
+        volumes
+            .retain(|volume| stack.has_volume(&volume.volume) && !self.backups.is_unneeded(&volume.volume));
+        let first = volumes.iter().max_by_key(|volume| (volume.require_present().is_ok(), volume.is_bound()));
+        let first =
+            first.with_context(|| format!("the stack {} has no volume that needs backups", stack.name))?;
+
+        let (done, text) = Box::pin(self.run_backup(first, STACK_JOB, max_pause)).await?;
+        let missing = volumes
+            .iter()
+            .map(|volume| volume.volume.as_str())
+            .filter(|path| !done.saved.contains_key(*path));
+        let missing = Vec::from_iter(missing).join(", ");
+        ensure!(
+            missing.is_empty(),
+            "{text}\ntepui: the moment is incomplete: it lacks {}",
+            visible(&missing)
+        );
+        Ok((done, text))
+    }
+
+    async fn run_backup(
+        &self,
+        volume: &Volume,
+        name: &str,
+        max_pause: Option<Duration>,
+    ) -> anyhow::Result<(Progress, String)> {
         volume.require_present()?;
-        let job = transfer(&volume.agent_id, &volume.reference(), "backup", Step::Backup)?;
+        let job = transfer(&volume.agent_id, &volume.reference(), name, Step::Backup)?;
         let done = self.complete(&Transfer { max_pause, ..job }).await?;
+        done.warnings.iter().for_each(|warning| progress::warn(visible(warning)));
 
         let saved: Vec<String> =
             done.saved.iter().map(|(volume, id)| format!("{volume} as {id:.8}")).collect();

@@ -35,7 +35,7 @@ pub struct Switch<'a> {
 }
 
 /// The error message for a copy whose agent doesn't respond.
-fn silence(copy: &Volume) -> String {
+pub(crate) fn silence(copy: &Volume) -> String {
     format!(
         "{} doesn't respond, and may still write to {}; wait for it, or power it off and run `tepui agents \
          remove {} --force --powered_off`",
@@ -259,7 +259,9 @@ impl<'a> Switch<'a> {
                 self.session.complete(&fetch).await?.run
             }
             Source::Upload { run } => run,
-            Source::OldCopy => bail!("{volume} belongs to no app; use `tepui volume export`"),
+            Source::OldCopy | Source::Replaced { .. } => {
+                bail!("{volume} belongs to no app; use `tepui volume export`")
+            }
         };
         let entry =
             self.session.step(&self.to.id, volume, Step::Install { staged, may_replace: false }).await?;

@@ -130,6 +130,17 @@ impl Default for Schedule {
 }
 
 impl Schedule {
+    /// Whether backups of both are made and expire at the same times.
+    pub fn has_timing_of(&self, other: &Schedule) -> bool {
+        (self.every_secs, self.keep, self.keep_daily) == (other.every_secs, other.keep, other.keep_daily)
+    }
+
+    /// How long its backups stay at most, while further ones follow.
+    pub fn longest_retention_secs(&self) -> u64 {
+        let daily_secs = self.every_secs.max(86_400).saturating_mul(self.keep_daily.into());
+        self.every_secs.saturating_mul(self.keep.into()).max(daily_secs).saturating_add(self.every_secs)
+    }
+
     /// Whether it backs up less often than another one, or lets backups expire sooner.
     pub fn is_weaker_than(&self, other: &Schedule) -> bool {
         let retention_secs =
@@ -233,6 +244,18 @@ pub struct History {
     /// When the volume was found [reverted](super::marks), in milliseconds. The last backup before each doesn't expire.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reverts: Vec<u64>,
+    /// Set if it can't share a pause with the other volumes of its stack.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub own_pause: Option<OwnPause>,
+}
+
+/// Why the volumes of a stack on one host are paused one after the other.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct OwnPause {
+    /// When a schedule tries one pause again, in seconds since the epoch.
+    pub until: u64,
+    /// The error of the last try.
+    pub cause: String,
 }
 
 impl History {
@@ -299,6 +322,15 @@ pub struct BackupOverview {
 }
 
 impl BackupOverview {
+    /// Whether the nearest setting at or above a named volume says that it needs no backups.
+    pub fn is_unneeded(&self, path: &str) -> bool {
+        let above = std::iter::successors(Some(path), |path| Some(path.rsplit_once('/')?.0));
+        let nearest = above
+            .chain(["/"])
+            .find(|path| self.unneeded.contains(*path) || self.schedules.contains_key(*path));
+        nearest.is_some_and(|path| self.unneeded.contains(path))
+    }
+
     /// The time of each volume's last backup, by its name and [copy](BackupStatus::copy).
     pub fn last_backups(&self) -> BTreeMap<(&str, &str), u64> {
         let statuses = self.statuses.iter();

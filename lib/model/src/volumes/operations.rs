@@ -27,6 +27,11 @@ pub enum Source {
     Upload {
         run: String,
     },
+    /// The replaced copy with this id on the destination, which then has the present data. The client names the run.
+    Replaced {
+        id: String,
+        run: String,
+    },
 }
 
 /// The copy of a volume that an operation replaces.
@@ -84,7 +89,7 @@ impl Plan {
     /// `move`, `restore` or `import`.
     pub fn noun(&self) -> &'static str {
         match self.parts.first().map(|part| &part.source) {
-            Some(Source::Backup { .. }) => "restore",
+            Some(Source::Backup { .. } | Source::Replaced { .. }) => "restore",
             Some(Source::Upload { .. }) => "import",
             _ => "move",
         }

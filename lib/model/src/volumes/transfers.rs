@@ -13,11 +13,15 @@ use super::backups::{BackupStatus, ROOT_REPOSITORY, Schedule, Share, Target};
 use super::lines::{Line, LineSummary};
 use super::marks::Marking;
 use crate::named_volumes::VolumePath;
+use crate::releases::ReleaseTag;
+use crate::stack_restores::VolumeData;
 
 /// Maximum size of one request's part of a tar stream.
 pub const CHUNK_BYTES: usize = 4 << 20;
 /// The name of the jobs that schedules start.
 pub const SCHEDULED_JOB: &str = "scheduled";
+/// The name that a client gives the backup of all volumes of a stack.
+pub const STACK_JOB: &str = "stack-backup";
 /// These bound the keys of the records in the registry.
 const MAX_ROLE: usize = 250;
 const MAX_NAME: usize = 300;
@@ -89,7 +93,7 @@ impl fmt::Display for VolumeRef {
 #[serde(rename_all = "snake_case")]
 #[allow(missing_docs)]
 pub enum Step {
-    /// Backs up the volume, with the scheduled ones of the same workloads.
+    /// Backs up the volume, with the scheduled ones of the same workloads, and the rest of its [`StackMoment`].
     Backup,
     /// Lists the volume's backups.
     List,
@@ -118,6 +122,15 @@ pub enum Step {
     Install {
         staged: String,
         may_replace: bool,
+    },
+    /// Swaps the data of a named volume and of its replaced copy with this id. Results in the id of the volume.
+    Reinstall {
+        id: String,
+        run: String,
+    },
+    /// Finds out whether the last install of a named volume was that of this run.
+    FindInstall {
+        run: String,
     },
     /// Copies a volume's directory of which the agent has no record. Results in an entry of this role in the trash.
     CopyOrphan {
@@ -209,6 +222,21 @@ pub struct Member {
     /// See [`History::reverts`](super::backups::History::reverts).
     #[serde(default)]
     pub reverts: Vec<u64>,
+    /// Set for the volumes of a stack.
+    #[serde(default)]
+    pub moment: Option<StackMoment>,
+}
+
+/// The backups of a stack's volumes that belong together. Each host adds a set, once the one before has thawed.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StackMoment {
+    /// The name of the stack.
+    pub stack: String,
+    /// Hexadecimal digits.
+    pub id: String,
+    /// The number of volumes that it should have.
+    pub size: usize,
 }
 
 /// A [`Transfer`] that the master has authorized.
@@ -264,6 +292,9 @@ pub struct Stamp {
     pub time_ms: u64,
     /// Whether the cluster is a rehearsal, which must not even lock a repository.
     pub is_read_only: bool,
+    /// The release that the members' stack runs.
+    #[serde(default)]
+    pub release: Option<ReleaseTag>,
 }
 
 /// Whether a backup can be the latest one of a cluster.
@@ -316,6 +347,12 @@ pub struct Backup {
     pub is_shared: bool,
     /// The rest of its set.
     pub companions: Vec<Companion>,
+    /// Set if it is of a stack's volume.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub moment: Option<StackMoment>,
+    /// The release that this stack ran; `None` during a deploy, and after one that has failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub release: Option<ReleaseTag>,
 }
 
 impl Backup {
@@ -356,6 +393,14 @@ pub struct Progress {
     pub saved: BTreeMap<String, String>,
     /// The names of the replaced volumes that [`Step::Backup`] has left out.
     pub skipped: Vec<String>,
+    /// Whether [`Step::Backup`] has a copy of all its data, so that later writes are not in it.
+    pub has_thawed: bool,
+    /// The release that its backups name.
+    pub release: Option<ReleaseTag>,
+    /// Why other volumes of the moment have no backup, or had a pause of their own.
+    pub warnings: Vec<String>,
+    /// The result of [`Step::FindInstall`]: what that install has displaced; `None` if it hasn't happened.
+    pub displaced: Option<VolumeData>,
     /// The result of [`Step::Scan`].
     pub found: Vec<BackupStatus>,
     /// Whether [`Step::Receive`] has stored all that was sent before the seal.

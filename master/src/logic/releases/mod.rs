@@ -12,9 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::CowMap;
-use model::releases::{MAX_SUBJECT, NewRelease, ReleaseSummary};
+use model::releases::{MAX_SUBJECT, NewRelease, ReleaseSummary, ReleaseTag};
 use model::secrets::copies::without_digest;
-use model::stacks::{MAX_HISTORY, Origin, StackRecord, find_other};
+use model::stacks::{Origin, StackRecord, find_other};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -177,12 +177,24 @@ pub(super) fn add_summary(record: &mut StackRecord, new: NewRelease, time: f64) 
     result.release = Some(summary.number);
     record.releases.insert(0, summary);
 
-    if record.releases.len() > MAX_HISTORY
-        && let Some(oldest) = room::oldest_spare(record)
-    {
-        record.releases.remove(oldest);
+    for summary in &mut record.releases {
+        summary.backed_up_until.take_if(|until| (*until as f64) < time);
+    }
+    while let Some(index) = room::find_surplus(record) {
+        record.releases.remove(index);
     }
     Ok(())
+}
+
+/// Keeps a release until a time in seconds since the epoch, since a backup names it.
+pub(super) fn on_backup(state: &mut State, stack: &str, tag: &ReleaseTag, until: u64) {
+    let Some(mut record) = state.stacks.get(stack).map(|record| StackRecord::clone(record)) else { return };
+    if let Some(summary) = record.releases.iter_mut().find(|summary| summary.digest == tag.digest)
+        && summary.backed_up_until < Some(until)
+    {
+        summary.backed_up_until = Some(until);
+        stacks::replace(state, record);
+    }
 }
 
 /// The summary with this number.

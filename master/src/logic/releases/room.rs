@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::limits::Usage;
 use model::problems::{Problem, Subject};
-use model::stacks::StackRecord;
+use model::releases::ReleaseSummary;
+use model::stacks::{MAX_HISTORY, StackRecord};
 
 use super::{ReleaseKey, ReleaseTable, StoredRelease};
 use crate::logic::call_error::CallError;
@@ -13,12 +14,16 @@ use crate::logic::state::State;
 /// Maximum size of the releases at and below a top-level path.
 const MAX_PATH_BYTES: usize = 16 << 20;
 const MAX_TOTAL_BYTES: usize = 96 << 20;
+/// Maximum number of releases of a stack, with those that backups name.
+const MAX_RELEASES: usize = 500;
 const REMEDY: &str = "delete unused stacks; `tepui compose ls` lists them";
 
 /// The lowest goes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Rank {
     Spare,
+    /// A backup names it, or the last restore has left it.
+    BackedUp,
     /// The last good release before a stack's newest, to which a rollback returns by default.
     Fallback,
     /// A stack's newest release, or the one to which a command is returning.
@@ -57,6 +62,8 @@ fn ranks(record: &StackRecord) -> Vec<Rank> {
             Rank::Stays
         } else if fallback == Some(summary.number) {
             Rank::Fallback
+        } else if is_for_restores(record, summary) {
+            Rank::BackedUp
         } else {
             Rank::Spare
         });
@@ -64,9 +71,23 @@ fn ranks(record: &StackRecord) -> Vec<Rank> {
     ranks
 }
 
-/// The index of the release that goes when a stack has too many.
-pub(super) fn oldest_spare(record: &StackRecord) -> Option<usize> {
-    ranks(record).iter().rposition(|rank| *rank == Rank::Spare)
+fn is_for_restores(record: &StackRecord, summary: &ReleaseSummary) -> bool {
+    let restored = record.restore.iter().flat_map(|restore| [&restore.release, &restore.former_release]);
+    summary.backed_up_until.is_some() || restored.into_iter().any(|tag| tag.digest == summary.digest)
+}
+
+/// The index of the release that goes if a stack has too many. Those that restores need have a limit of their own.
+pub(super) fn find_surplus(record: &StackRecord) -> Option<usize> {
+    let ranks = ranks(record);
+    let count = ranks.iter().filter(|rank| **rank != Rank::BackedUp).count();
+    let surplus = if count > MAX_HISTORY {
+        Rank::Spare
+    } else if ranks.len() > MAX_RELEASES {
+        Rank::BackedUp
+    } else {
+        return None;
+    };
+    ranks.iter().rposition(|rank| *rank == surplus)
 }
 
 /// The releases of some records. Those without stored content have the size `new_bytes`.

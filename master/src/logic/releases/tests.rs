@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use model::Moment;
-use model::stacks::{Origin, StackChange, StackRequest, StackSettings};
+use model::stacks::{MAX_HISTORY, Origin, StackChange, StackRequest, StackSettings};
 use security::Caller;
 use security::access::Path;
 use serde_json::json;
@@ -195,6 +195,25 @@ fn all_releases_of_deleted_stacks_make_room() {
     }
     assert_eq!(names.map(|name| cluster.releases(name)), ["", "1a", "1a", "1a", "1a"]);
     assert!(limit_problems(&cluster.state).is_empty());
+}
+
+#[test]
+fn a_release_that_a_backup_names_outlasts_twenty_others_until_its_time_is_up() {
+    for (until, is_kept) in [(u64::MAX, true), (0, false)] {
+        let mut cluster = Cluster::elect(RegistryState::default());
+        cluster.apply("shop", keep("backed-up", true, 1));
+        let mut record = StackRecord::clone(cluster.state.stacks.get("shop").unwrap());
+        record.releases[0].backed_up_until = Some(until);
+        record.lease = Some(model::stacks::Lease { has_begun: true, ..Default::default() });
+
+        for number in 0..30 {
+            let release = NewRelease { digest: number.to_string(), is_good: true, content: Value::Null };
+            add_summary(&mut record, release, 1.0).unwrap();
+        }
+
+        assert_eq!(record.releases.iter().any(|release| release.number == 1), is_kept);
+        assert_eq!(record.releases.len(), 20 + usize::from(is_kept));
+    }
 }
 
 #[test]

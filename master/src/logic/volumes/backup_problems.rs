@@ -39,6 +39,7 @@ pub(super) fn problems(state: &State) -> Vec<Problem> {
     }
     if table.target().is_some() {
         problems.extend(sources.iter().filter_map(|source| problem_of(state, source)));
+        problems.extend(sources.iter().filter_map(|source| own_pause_of(state, source)));
     }
 
     let live = live_sources(&sources, &state.stacks);
@@ -133,6 +134,23 @@ fn of_entry(state: &State, entry: &BackupEntry) -> Option<Problem> {
     };
 
     Some(problem.owned_by(entry.owner()?))
+}
+
+fn own_pause_of(state: &State, source: &BackupSource) -> Option<Problem> {
+    let pause = state.volumes.history(&source.member)?.own_pause.as_ref()?;
+    if pause.until <= super::backups::unix_secs(state.now.wall) {
+        return None;
+    }
+
+    let volume = &source.member.volume;
+    let cause = format!(
+        "it is backed up in a pause of its own, since one for its whole stack has failed: {}",
+        pause.cause
+    );
+    let remedy = format!("`tepui volume backup {volume}` tries one pause again");
+    let advice =
+        Problem::advice(ProblemKind::VolumeBackupApart, Subject::new("volume", volume), cause, remedy);
+    Some(advice.owned_by(Path::of_role(&volume.role, None)))
 }
 
 /// Advises a schedule for a volume, unless it has one or is marked as needing no backups.
@@ -235,6 +253,7 @@ mod tests {
                 member: Member { volume, ..Member::default() },
                 scheduled: 0,
                 is_in_use: false,
+                is_sole_copy: true,
                 users: user.into_iter().map(str::to_owned).collect(),
             }];
             assert_eq!(live_sources(&sources, &stacks).count(), count, "{path} {user:?} {is_deployed}");

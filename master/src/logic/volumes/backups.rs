@@ -6,7 +6,10 @@ use std::time::Duration;
 
 use model::Timestamp;
 use model::named_volumes::is_volume_id;
-use model::volumes::backups::{BackupStatus, DuePurge, History, MAX_PAST_STATUSES, Schedule, ShareLimit};
+use model::releases::ReleaseTag;
+use model::volumes::backups::{
+    BackupStatus, DuePurge, History, MAX_PAST_STATUSES, OwnPause, Schedule, ShareLimit,
+};
 use model::volumes::lines::LineSummary;
 use model::volumes::operations::Plan;
 use model::volumes::transfers::{Member, Replacement, VolumeRef};
@@ -22,6 +25,7 @@ use super::protection::{self, Author, Coverage};
 use super::{VolumeTable, lines, removed_writers, reverts, write};
 use crate::logic::call_error::CallError;
 use crate::logic::calls::OperatorCall;
+use crate::logic::releases;
 use crate::logic::state::State;
 use crate::logic::team_limits::is_member;
 
@@ -29,6 +33,8 @@ use crate::logic::team_limits::is_member;
 const MAX_COPY: usize = 100;
 /// Maximum number of due seals in one repository. Most lost hosts never return.
 const MAX_DUE_SEALS: usize = 1000;
+/// How long a schedule avoids a common pause that has failed, in seconds.
+const OWN_PAUSE_TIME: u64 = 86_400;
 
 #[derive(Clone, Debug)]
 pub enum BackupChange {
@@ -40,6 +46,14 @@ pub enum BackupChange {
     Began(Vec<Member>),
     /// It has ended, with this error.
     Ended(Vec<Member>, Option<String>),
+    /// These volumes have shared a pause, or that has failed for this cause.
+    Paused(Vec<Member>, Option<String>),
+    /// A backup names this release of a stack, and stays for this many seconds.
+    Tagged {
+        stack: String,
+        release: ReleaseTag,
+        retention_secs: u64,
+    },
     /// A volume's repository was opened or maintained, with this error.
     Checked(VolumeRef, Option<String>),
     /// Its data is damaged for this cause, or all of it was read without one.
@@ -174,6 +188,10 @@ impl VolumeTable {
 
     pub(super) fn needs_no_backups(&self, volume: &VolumeRef) -> bool {
         matches!(self.coverage_of(volume), Some(BackupEntry::Unneeded { .. }))
+    }
+
+    pub(super) fn needs_no_backups_at(&self, path: &str) -> bool {
+        matches!(self.coverage_at(&[path]), Some(BackupEntry::Unneeded { .. }))
     }
 
     /// See [`MapContext::backed_up`](model::volumes::MapContext::backed_up).
@@ -445,6 +463,13 @@ fn apply(state: &mut State, change: BackupChange, author: &Author<'_>) -> Result
             update_statuses(state, members, |_, _| {});
         }
         BackupChange::Ended(members, error) => on_ended(state, members, error.as_ref()),
+        BackupChange::Paused(members, cause) => {
+            let own_pause = cause.map(|cause| OwnPause { until: now + OWN_PAUSE_TIME, cause });
+            update_statuses(state, members, |_, history| history.own_pause.clone_from(&own_pause));
+        }
+        BackupChange::Tagged { stack, release, retention_secs } => {
+            releases::on_backup(state, &stack, &release, now.saturating_add(retention_secs));
+        }
         BackupChange::Skipped(members) => update_statuses(state, members, |_, history| {
             *history = History {
                 ended: now,

@@ -15,19 +15,22 @@ const MAINTENANCE_INTERVAL: u64 = 86_400;
 impl VolumeTable {
     /// The sources whose scheduled backup is due, the one that has waited longest first.
     pub fn due_backups<'a>(&self, sources: &'a [BackupSource], now: u64) -> Vec<&'a BackupSource> {
-        let timed = sources.iter().filter_map(|source| {
-            let every = source.member.schedule?.every_secs;
-            // A volume that has come into use is due at once, so that the target shows it as a live one.
-            let history = self.history(&source.member);
-            let history = history.filter(|last| !last.was_idle || source.member.is_idle || last.failures > 0);
-            // Without a history, the time 0 makes it due first.
-            Some((history.map_or(0, |history| history.due(now, every)), source))
-        });
+        let timed = sources.iter().filter_map(|source| Some((self.due_time(source, now)?, source)));
         let mut waiting: Vec<_> = timed.filter(|(due, _)| *due <= now).collect();
         waiting.sort_by_key(|(due, _)| *due);
         let mut due = waiting.into_iter().map(|(_, source)| source).collect();
         self.retain_whole_sets(&mut due, sources);
         due
+    }
+
+    /// When the next scheduled backup of a source is due; `None` without a schedule.
+    pub(super) fn due_time(&self, source: &BackupSource, now: u64) -> Option<u64> {
+        let every = source.member.schedule?.every_secs;
+        // A volume that has come into use is due at once, so that the target shows it as a live one.
+        let history = self.history(&source.member);
+        let history = history.filter(|last| !last.was_idle || source.member.is_idle || last.failures > 0);
+        // Without a history, the time 0 makes it due first.
+        Some(history.map_or(0, |history| history.due(now, every)))
     }
 
     /// Drops the sources whose set is only partly restored. Their backup would pass for a complete set, and `latest` would

@@ -10,6 +10,7 @@ mod due_work;
 mod entries;
 mod launch;
 mod lines;
+mod moments;
 mod operations;
 mod problems;
 mod protection;
@@ -49,6 +50,7 @@ use super::timers::Timer;
 
 pub use entries::{BackupEntry, StoredTarget};
 pub(super) use launch::{bind, check_launch};
+pub use moments::{BackupSet, MomentRequest, Occasion};
 pub use operations::{AgentJob, Extent, OperationOrder, StepResult, Work};
 pub(super) use problems::problems;
 pub use protection::Coverage;

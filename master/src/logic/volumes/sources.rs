@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use model::volumes::transfers::{Member, VolumeRef};
-use model::volumes::{Presence, VolumeRecord};
+use model::volumes::{Origin, Presence, VolumeRecord};
 
 use super::VolumeTable;
 use crate::logic::tables::Agent;
@@ -19,27 +19,31 @@ pub struct BackupSource {
     /// When its schedule was set.
     pub(super) scheduled: u64,
     pub(super) is_in_use: bool,
+    /// Whether it is the one copy of a named volume that workloads use.
+    pub(super) is_sole_copy: bool,
     /// Volumes that share one of these are copied together.
     pub(super) users: BTreeSet<String>,
 }
 
 impl BackupSource {
     /// This volume, and the scheduled ones that workloads tie to it, also by way of each other. So each of them starts the
-    /// same set, and no later one has only some of a workload's volumes.
-    pub fn group(&self, sources: &[BackupSource]) -> Vec<Member> {
-        self.tied_sources(sources).into_iter().map(|source| source.member.clone()).collect()
+    /// same group, and no later one has only some of a workload's volumes.
+    pub(super) fn tied_sources<'a>(&'a self, sources: &'a [BackupSource]) -> Vec<&'a BackupSource> {
+        self.tied_among(sources.iter().filter(|other| other.member.schedule.is_some()))
     }
 
-    /// The sources of [`BackupSource::group`].
-    pub(super) fn tied_sources<'a>(&'a self, sources: &'a [BackupSource]) -> Vec<&'a BackupSource> {
+    /// This volume, and those of the `candidates` that workloads tie to it.
+    pub(super) fn tied_among<'a>(
+        &'a self,
+        candidates: impl Iterator<Item = &'a BackupSource>,
+    ) -> Vec<&'a BackupSource> {
         let volume = &self.member.volume;
         let may_join = |other: &&BackupSource| {
             other.agent == self.agent
-                && other.member.schedule.is_some()
                 && other.member.volume != *volume
                 && other.member.volume.repository() == volume.repository()
         };
-        let mut rest: Vec<&BackupSource> = sources.iter().filter(may_join).collect();
+        let mut rest: Vec<&BackupSource> = candidates.filter(may_join).collect();
         let mut users = self.users.clone();
         let mut members = vec![self];
         while let Some(index) = rest.iter().position(|other| !other.users.is_disjoint(&users)) {
@@ -100,6 +104,7 @@ impl VolumeTable {
         // A copy that came back from the trash beside the current one doesn't continue their common history.
         let is_side_copy = record.workloads.is_empty()
             && self.map.copies(&record.path).iter().any(|other| !other.workloads.is_empty());
+        named.is_sole_copy = !is_side_copy && record.origin != Origin::PerHost;
         if !is_side_copy {
             named.member.replaces.clone_from(&record.replaces);
         }
@@ -134,6 +139,13 @@ impl VolumeTable {
         let (schedule, since) = self.schedule_of(&volume).unzip();
         let member = Member { volume, copy: copy.to_owned(), schedule, ..Member::default() };
         let scheduled = since.unwrap_or_default();
-        BackupSource { agent: agent.to_owned(), member, scheduled, users, is_in_use: false }
+        BackupSource {
+            agent: agent.to_owned(),
+            member,
+            scheduled,
+            users,
+            is_in_use: false,
+            is_sole_copy: false,
+        }
     }
 }

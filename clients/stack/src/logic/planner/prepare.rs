@@ -128,6 +128,7 @@ pub fn plan(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Fi
             plan.settings.volumes.insert(volume.path.clone());
         }
     }
+    plan.settings.volume_order = crate::logic::volumes::backup_order::of(&plan.stack, &plan.settings.volumes);
     repeats::leave_out(&mut plan, source.project(), &options, &mut findings);
     losses::judge(&mut findings, &options.accepted);
     Ok((plan, findings))

@@ -159,6 +159,22 @@ impl Restored {
         })
     }
 
+    /// Starts all services that are stopped, except these.
+    pub fn start_all_but(&mut self, stopped: &BTreeSet<String>) {
+        self.notes.clear();
+        for object in self.stack.objects.iter_mut().filter(|object| object.definition.is_stopped()) {
+            if stopped.contains(&object.id) {
+                self.notes.push(format!("{}: stays stopped", object.id));
+            } else if let Definition::Job(job) = &mut object.definition {
+                job.disabled = false.into();
+            } else {
+                let count = count_when_started(&object.definition);
+                object.definition.labels_mut().remove(STOPPED_LABEL);
+                set_instances(&mut object.definition, count.into());
+            }
+        }
+    }
+
     /// Makes the plan of an `apply --prune` that of a rollback.
     pub fn adapt(&self, plan: &mut Plan) {
         let removal = &mut plan.removal;

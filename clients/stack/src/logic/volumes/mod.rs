@@ -1,5 +1,6 @@
 //! The named volumes of a stack: their owners, their names over time, and their backups.
 
+pub mod backup_order;
 pub mod fills;
 pub mod namesakes;
 pub mod records;

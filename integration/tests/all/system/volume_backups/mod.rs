@@ -12,5 +12,6 @@ mod rehearsal;
 mod second_writer;
 mod shop;
 mod single_host;
+mod stacks;
 mod teams;
 mod writer;

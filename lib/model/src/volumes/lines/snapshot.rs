@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-use crate::volumes::transfers::{Backup, VolumeRef};
+use crate::releases::ReleaseTag;
+use crate::volumes::transfers::{Backup, StackMoment, VolumeRef};
 
 /// restic's host name in the repositories of volumes. In the others it is the cluster's id.
 pub const VOLUME_HOST: &str = "tepui";
@@ -88,6 +89,18 @@ impl Entry {
         Some(SetPart { number: number.parse().ok()?, size: size.parse().ok()? })
     }
 
+    fn moment(&self) -> Option<StackMoment> {
+        let text = self.value("moment")?;
+        let (id, size) = text.split_once('/')?;
+        Some(StackMoment { stack: self.text("stack"), id: id.to_owned(), size: size.parse().ok()? })
+    }
+
+    fn release(&self) -> Option<ReleaseTag> {
+        let text = self.value("release")?;
+        let (number, digest) = text.split_once('/')?;
+        Some(ReleaseTag { number: number.parse().ok()?, digest: digest.to_owned() })
+    }
+
     fn restic_time_ms(&self) -> Option<u64> {
         self.time.parse::<jiff::Timestamp>().ok()?.as_millisecond().try_into().ok()
     }
@@ -115,6 +128,8 @@ impl Entry {
             order: self.number("order"),
             set: self.text("set"),
             replaces: self.values("replaces").collect(),
+            moment: self.moment(),
+            release: self.release(),
             ..Backup::default()
         };
 
@@ -169,6 +184,12 @@ impl Snapshot {
 
         if let Some(SetPart { number, size }) = &self.part {
             tags.extend([tag("set", &backup.set), tag("part", format!("{number}/{size}"))]);
+        }
+        if let Some(StackMoment { stack, id, size }) = &backup.moment {
+            tags.extend([tag("stack", stack), tag("moment", format!("{id}/{size}"))]);
+        }
+        if let Some(ReleaseTag { number, digest }) = &backup.release {
+            tags.push(tag("release", format!("{number}/{digest}")));
         }
         if let Some(order) = backup.order {
             tags.extend([tag("order", order), tag("time", backup.time_ms)]);

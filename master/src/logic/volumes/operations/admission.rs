@@ -78,6 +78,7 @@ fn is_well_formed(plan: &Plan) -> bool {
             Source::OldCopy => part.old.is_some(),
             Source::Backup { from, id } => from.is_valid() && id.len() <= MAX_TEXT,
             Source::Upload { run } => run.len() <= MAX_TEXT,
+            Source::Replaced { id, run } => id.len().max(run.len()) <= MAX_TEXT && part.old.is_some(),
         };
         let is_successor_valid = match &part.successor {
             Some(successor) => {

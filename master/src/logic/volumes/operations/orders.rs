@@ -147,6 +147,9 @@ impl Item<'_> {
             (Phase::Seal, _) => self.at_source(SEAL, Step::Seal),
             (Phase::CopyRest, Source::OldCopy) => self.pipe(Extent::Rest),
             (Phase::Verify, Source::OldCopy) => self.at_source("verify", Step::Seal),
+            (Phase::Install, Source::Replaced { id, run }) => {
+                Some(self.at_destination("install", Step::Reinstall { id: id.clone(), run: run.clone() }))
+            }
             (Phase::Install, _) => {
                 let step = Step::Install { staged: state.staged.clone(), may_replace: part.old.is_some() };
                 Some(self.at_destination("install", step))
