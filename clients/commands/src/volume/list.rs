@@ -70,7 +70,7 @@ fn table(volumes: Vec<Volume>, is_wide: bool) -> TextTable {
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     for volume in volumes {
         let destroyed = volume.destroyed.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-        let destroyed = destroyed.map(|since_epoch| print::utc(since_epoch.as_secs()));
+        let destroyed = if volume.is_kept { None } else { destroyed.map(|time| print::utc(time.as_secs())) };
         let size = or_dash(
             (volume.kind == Kind::Persistent && !volume.is_directory())
                 .then(|| print::mebibytes(volume.size)),
