@@ -100,7 +100,56 @@ const failToRollBack = async page => {
   assert.match(await outcome(page), /rolled back to release 1/);
 };
 
-/** Takes a backup, and restores it as a copy and in place. @param {Page} page @param {string} name */
+/** Types a name, and presses the button below it. @param {Page} page @param {string} name */
+const confirmWith = async (page, name) => {
+  await page.getByLabel("Name of the").fill(name);
+  await open(page, "form.form button");
+};
+
+/** Replaces the data of a volume that no stack owns. @param {Page} page @param {string} volume @param {string} name */
+const replaceCopy = async (page, volume, name) => {
+  await shell(`tepui volume backup ${volume}`);
+  await shell(`echo other >value && tar -c ./value | tepui volume import ${volume} --yes && rm value`);
+  await page.goto(`${gateway}/ui/backups?volume=${volume}`);
+  await open(page, "#backup-rows tr:has-text('on 10.') a:text-is('Restore')");
+  await open(page, "text=Replace the live data instead");
+  await check(page, `replace-${name}`);
+
+  await confirmWith(page, "/shop/files");
+  assert.match(await page.innerText("main"), /Nothing was changed/);
+  await confirmWith(page, volume);
+  assert.match(await outcome(page), /Done/);
+  assert.equal(await shell(`tepui volume export ${volume} | tar -xO ./value`), name);
+};
+
+/** Returns the stack to its last moment, whose data is `name`, and back. @param {Page} page @param {string} name */
+const restoreStack = async (page, name) => {
+  assert.match(await page.innerText("#schedule-rows"), /\/shop\/files\s+Every 1days/);
+  await check(page, `moments-${name}`);
+  await open(page, "#moment-rows tr:first-child a:text-is('Restore')");
+  assert.match(await page.innerText("#preview"), /\/shop\/data: from the backup[^]*\/shop\/files: from the backup/);
+  await check(page, `restore-${name}`);
+
+  await confirmWith(page, "blog");
+  assert.match(await page.innerText("main"), /Nothing was changed/);
+  assert.equal(await data(), "damaged damaged");
+  await confirmWith(page, "shop");
+  assert.match(await outcome(page), /Done shop: restored to/);
+  assert.equal(await data(), `${name} ${name}`);
+
+  await open(page, "text=Continue");
+  await check(page, `restored-${name}`);
+  await open(page, "a:text-is('Undo the restore')");
+  await confirmWith(page, "shop");
+  assert.match(await outcome(page), /Done shop: undid/);
+  assert.equal(await data(), "damaged damaged");
+
+  await page.goto(`${gateway}/ui/moments/shop`);
+  await open(page, "text=Back up now");
+  assert.match(await outcome(page), /Done backed up \/shop\/data as \w+, \/shop\/files as/);
+};
+
+/** Takes a backup, and restores it as a copy and with its stack. @param {Page} page @param {string} name */
 const restore = async (page, name) => {
   await write(name);
   await page.goto(`${gateway}/ui/stack/shop`);
@@ -120,32 +169,24 @@ const restore = async (page, name) => {
   assert.equal(await shell(`tepui volume export /shop/data-${id} | tar -xO ./value`), name);
   assert.equal(await data(), "damaged damaged");
 
+  await replaceCopy(page, `/shop/data-${id}`, name);
   await page.goto(form);
-  await open(page, "text=Replace the live data instead");
-  assert.match(await page.innerText("#preview"), /is .* old[^]*\/shop\/files: restored too[^]*It affects \/shop\/web/);
-  await check(page, `replace-${name}`);
-  await page.getByLabel("Name of the volume").fill("/shop/files");
-  await open(page, "button:text-is('Replace the data')");
-  assert.match(await page.innerText("main"), /Nothing was changed/);
-  assert.equal(await data(), "damaged damaged");
-
-  await page.getByLabel("Name of the volume").fill("/shop/data");
-  await open(page, "button:text-is('Replace the data')");
-  assert.match(await outcome(page), /Done/);
-  await until("the app has the whole set again", async () => await data() === `${name} ${name}`);
+  await open(page, "text=Restore the stack shop instead");
+  await restoreStack(page, name);
   return form;
 };
 
 /** @param {Page} page @param {string} activity The editor's. @param {string} restoreForm */
 const refuseViewer = async (page, activity, restoreForm) => {
-  for (const path of ["stack/shop", "backups?volume=/shop/data"]) {
+  for (const path of ["stack/shop", "moments/shop", "backups?volume=/shop/data"]) {
     await page.goto(`${gateway}/ui/${path}`);
     assert.doesNotMatch(await page.locator("main").textContent() ?? "", /Roll back|Back up now|Restore/);
   }
   assert.notEqual(await page.locator("#backup-rows tr").count(), 0);
 
   const current = restoreForm.replace(/&copy=[^&]*/, "");
-  for (const url of [`${gateway}/ui/rollback/shop`, `${gateway}/ui/backups?volume=/shop/data`, current, `${current}&replace=1`]) {
+  const paths = ["rollback/shop", "moments/shop", "restore-stack/shop?undo=1", "backups?volume=/shop/data"];
+  for (const url of [...paths.map(path => `${gateway}/ui/${path}`), current, `${current}&replace=1`]) {
     const body = "release=2&name=/shop/data";
     assert.equal(await page.evaluate(async ([url, body]) => (await fetch(url, { method: "POST", body })).status, [url, body]), 403, url);
   }

@@ -67,6 +67,15 @@ impl StackRestore {
         }
     }
 
+    /// Its row in the stack's history.
+    pub fn outcome(&self) -> String {
+        if self.is_undo {
+            "undid the last restore".to_owned()
+        } else {
+            format!("restored to {}", self.moment)
+        }
+    }
+
     /// The ways out of it while it is unfinished.
     pub fn remedy(&self, stack: &str) -> String {
         let command = format!("tepui compose -p {stack} restore");

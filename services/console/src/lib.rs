@@ -95,6 +95,11 @@ pub fn pages(settings: ConsoleSettings) -> Pages {
         .route("/ui/stacks", get(pages::stacks::list))
         .route("/ui/stack/{*name}", get(pages::stacks::show).post(pages::stack_actions::act))
         .route("/ui/rollback/{*name}", get(pages::rollback::show).post(pages::rollback::submit))
+        .route("/ui/moments/{*name}", get(pages::moments::show).post(pages::moments::take))
+        .route(
+            "/ui/restore-stack/{*name}",
+            get(pages::stack_restore::show).post(pages::stack_restore::submit),
+        )
         .route("/ui/activity/{id}", get(pages::activity::show))
         .route("/ui/apps", get(pages::apps::show))
         .route("/ui/new", get(pages::edit::app).post(pages::edit::send_app))

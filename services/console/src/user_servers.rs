@@ -6,7 +6,9 @@ use coordination::{HostPort, MasterLocator};
 use futures_util::stream::{self, StreamExt as _};
 use sdk::http::HttpClient;
 use stack::logic::network::port_holders::Servers;
+use stack::logic::planner::losses::Accepted;
 use stack::registry::Registry;
+use stack::rollout::restore::Restorer;
 use stack::volumes::jobs::JobSource;
 use stack::volumes::session::Session;
 use stack::{Clients, progress};
@@ -80,5 +82,17 @@ impl UserServers {
         let (http, address) = self.master.clone();
         let masters = Masters { http, locator: MasterLocator::At(address) };
         Box::pin(Session::connect(self.marathon(), masters, || Ok(stream::pending().boxed_local()))).await
+    }
+
+    pub async fn with_restorer<T>(
+        &self,
+        name: &str,
+        work: impl AsyncFnOnce(&Restorer<'_>) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let clients = &self.clients().await?;
+        let session = &self.session().await?;
+        let jobs = &|| Ok(self.jobs());
+        let restorer = Restorer { clients, session, jobs, name, accepted: Accepted::default(), to: None };
+        Box::pin(work(&restorer)).await
     }
 }

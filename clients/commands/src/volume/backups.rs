@@ -9,10 +9,9 @@ use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, TextTable};
 use model::overview::VolumeState;
 use model::volumes::backups::{BackupStatus, DuePurge};
-use model::volumes::lines::UNTAGGED;
-use model::volumes::transfers::{Backup, BackupCompleteness, Progress, Step, VolumeRef};
+use model::volumes::transfers::{Backup, Progress, Step, VolumeRef};
 use serde_json::{Value, json};
-use stack::volumes::backup_list::BackupList;
+use stack::volumes::backup_list::{BackupList, GONE, find_copy, line_of};
 use stack::volumes::listing::fetch_unreachable;
 use stack::volumes::session::transfer;
 use stack::volumes::{Volume, age};
@@ -34,7 +33,6 @@ model::flags! {
 }
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<BackupsFlags>();
-const GONE: &str = "gone";
 
 pub(super) fn describe(command: Command) -> Command {
     command.about("List the backups of a volume, or the last one of every volume, also of deleted ones").arg(
@@ -127,30 +125,11 @@ async fn fetch(
             print::utc(time),
             age(time),
             print::bytes(backup.bytes),
-            describe_origin(&list, backup, &volumes),
+            list.describe_origin(backup, &volumes),
             describe_lifetime(session, &list, backup),
         ]);
     }
     Ok((table, json!({"backups": list.complete, "other_backups": list.others})))
-}
-
-/// The copy that a backup is of.
-fn describe_origin(list: &BackupList, backup: &Backup, volumes: &[Volume]) -> String {
-    if backup.is_shared {
-        return format!("other cluster (line {:.8})", line_of(backup));
-    }
-    let name = list.name_in(backup);
-    let copy = match find_copy(volumes, &list.volume, &backup.copy) {
-        _ if *name != list.volume => format!("earlier ({name})"),
-        Some(copy) => format!("on {}", copy.host),
-        None if name.path().is_some() => format!("earlier ({})", backup.copy),
-        None => GONE.to_owned(),
-    };
-    if backup.standing == BackupCompleteness::Partial { format!("{copy}, partial set") } else { copy }
-}
-
-fn line_of(backup: &Backup) -> &str {
-    if backup.line.is_empty() { UNTAGGED } else { &backup.line }
 }
 
 /// Whether a backup was the last one of its copy when that was found reverted.
@@ -179,13 +158,6 @@ fn describe_lifetime(session: &CommandSession<'_>, list: &BackupList, backup: &B
         None if is_exclusive && may_expire => "by schedule".to_owned(),
         None => "until purged".to_owned(),
     }
-}
-
-/// The volume on an agent that is this copy of `volume`; `None` if the copy is gone.
-fn find_copy<'a>(volumes: &'a [Volume], volume: &VolumeRef, copy: &str) -> Option<&'a Volume> {
-    volumes.iter().find(|candidate| {
-        candidate.volume == volume.name && candidate.copy() == copy && !candidate.agent_id.is_empty()
-    })
 }
 
 /// The path of a named volume, or the app of a persistent one.

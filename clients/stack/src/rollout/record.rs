@@ -51,7 +51,16 @@ impl<'a> Lease<'a> {
 
     /// Takes the lease if it is free. Unlike [`Lease::acquire`], it never succeeds without it.
     pub async fn try_acquire(&self) -> Result<(), Error> {
-        self.send(StackChange::Acquire).await?;
+        self.try_acquire_by(StackChange::Acquire).await
+    }
+
+    /// Like [`Lease::try_acquire`], but also while a restore is unfinished.
+    pub async fn try_acquire_for_restore(&self) -> Result<(), Error> {
+        self.try_acquire_by(StackChange::AcquireForRestore { seizes: false }).await
+    }
+
+    async fn try_acquire_by(&self, change: StackChange) -> Result<(), Error> {
+        self.send(change).await?;
         self.is_held.store(true, Ordering::Relaxed);
         Ok(())
     }
@@ -71,11 +80,8 @@ impl<'a> Lease<'a> {
 
     async fn acquire_by(&self, change: StackChange) -> anyhow::Result<()> {
         loop {
-            match self.send(change.clone()).await {
-                Ok(()) => {
-                    self.is_held.store(true, Ordering::Relaxed);
-                    return Ok(());
-                }
+            match self.try_acquire_by(change.clone()).await {
+                Ok(()) => return Ok(()),
                 Err(error) if is_conflict(&error) => {
                     progress::report(Progress::Waiting { reason: error.to_string() });
                 }

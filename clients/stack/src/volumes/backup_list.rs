@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, bail, ensure};
 use client::text::visible;
-use model::volumes::lines::{self, TwoHistories};
+use model::volumes::lines::{self, TwoHistories, UNTAGGED};
 use model::volumes::transfers::{Backup, BackupCompleteness, Step, VolumeRef};
 
 use super::session::{Session, transfer};
@@ -14,6 +14,8 @@ use super::{Volume, age};
 const MAX_NAMES: usize = 20;
 /// The seconds by which the clocks of a cluster may differ.
 const MAX_CLOCK_SKEW: u64 = 300;
+/// The state of a copy that no longer exists.
+pub const GONE: &str = "gone";
 
 #[derive(Debug, thiserror::Error)]
 #[error("{0} has no backups")]
@@ -61,6 +63,17 @@ impl Session {
     }
 }
 
+/// The volume on an agent that is this copy of `volume`; `None` if the copy is gone.
+pub fn find_copy<'a>(volumes: &'a [Volume], volume: &VolumeRef, copy: &str) -> Option<&'a Volume> {
+    volumes.iter().find(|candidate| {
+        candidate.volume == volume.name && candidate.copy() == copy && !candidate.agent_id.is_empty()
+    })
+}
+
+pub fn line_of(backup: &Backup) -> &str {
+    if backup.line.is_empty() { UNTAGGED } else { &backup.line }
+}
+
 fn describe(backup: &Backup) -> String {
     format!(
         "--backup={:.8} ({}, {} old)",
@@ -84,6 +97,21 @@ impl BackupList {
     /// The volume's name in a backup.
     pub fn name_in(&self, backup: &Backup) -> &VolumeRef {
         self.former_names.get(&backup.id).unwrap_or(&self.volume)
+    }
+
+    /// The copy that a backup is of.
+    pub fn describe_origin(&self, backup: &Backup, volumes: &[Volume]) -> String {
+        if backup.is_shared {
+            return format!("other cluster (line {:.8})", line_of(backup));
+        }
+        let name = self.name_in(backup);
+        let copy = match find_copy(volumes, &self.volume, &backup.copy) {
+            _ if *name != self.volume => format!("earlier ({name})"),
+            Some(copy) => format!("on {}", copy.host),
+            None if name.path().is_some() => format!("earlier ({})", backup.copy),
+            None => GONE.to_owned(),
+        };
+        if backup.standing == BackupCompleteness::Partial { format!("{copy}, partial set") } else { copy }
     }
 
     /// The backup that `selector` means: `latest`, or the start of an id. `current` is the volume's copy among `volumes`.

@@ -322,13 +322,20 @@ pub struct BackupOverview {
 }
 
 impl BackupOverview {
-    /// Whether the nearest setting at or above a named volume says that it needs no backups.
-    pub fn is_unneeded(&self, path: &str) -> bool {
+    /// The path of the nearest setting at or above a named volume.
+    fn nearest_setting<'a>(&self, path: &'a str) -> Option<&'a str> {
         let above = std::iter::successors(Some(path), |path| Some(path.rsplit_once('/')?.0));
-        let nearest = above
-            .chain(["/"])
-            .find(|path| self.unneeded.contains(*path) || self.schedules.contains_key(*path));
-        nearest.is_some_and(|path| self.unneeded.contains(path))
+        above.chain(["/"]).find(|path| self.unneeded.contains(*path) || self.schedules.contains_key(*path))
+    }
+
+    /// Whether a named volume needs no backups.
+    pub fn is_unneeded(&self, path: &str) -> bool {
+        self.nearest_setting(path).is_some_and(|path| self.unneeded.contains(path))
+    }
+
+    /// The schedule of a named volume.
+    pub fn schedule_of(&self, path: &str) -> Option<&Schedule> {
+        self.schedules.get(self.nearest_setting(path)?)
     }
 
     /// The time of each volume's last backup, by its name and [copy](BackupStatus::copy).

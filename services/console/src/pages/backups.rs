@@ -21,7 +21,7 @@ use crate::time;
 use crate::user_servers::UserServers;
 
 /// Maximum number of listed backups.
-const MAX_ROWS: usize = 500;
+pub(super) const MAX_ROWS: usize = 500;
 
 /// The volume in a page's query.
 #[derive(Clone)]
@@ -111,8 +111,8 @@ struct BackupsPage {
 struct Listing {
     volume: Volume,
     has_target: bool,
-    /// Newest first.
-    backups: Vec<Backup>,
+    /// Newest first, each with the copy that it is of.
+    backups: Vec<(Backup, String)>,
     /// The number of older ones, and of those from partial sets or other clusters.
     unlisted: usize,
 }
@@ -139,13 +139,15 @@ fn companions(backup: &Backup) -> String {
 
 async fn list(servers: &UserServers, wanted: &Wanted) -> anyhow::Result<Listing> {
     let session = servers.session().await?;
-    let (_, volume) = wanted.find(&session).await?;
+    let (volumes, volume) = wanted.find(&session).await?;
     if session.backups.target.is_none() {
         return Ok(Listing { volume, has_target: false, backups: Vec::new(), unlisted: 0 });
     }
 
     let list = session.list_with_earlier(&session.reader(Some(&volume)).await?, &volume.reference()).await?;
-    let backups: Vec<Backup> = list.complete.iter().rev().take(MAX_ROWS).cloned().collect();
+    let newest = list.complete.iter().rev().take(MAX_ROWS);
+    let backups =
+        Vec::from_iter(newest.map(|backup| (backup.clone(), list.describe_origin(backup, &volumes))));
     Ok(Listing { volume, has_target: true, unlisted: list.all().count() - backups.len(), backups })
 }
 

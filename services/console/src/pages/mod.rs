@@ -26,6 +26,7 @@ pub mod job;
 pub mod jobs;
 mod list;
 mod log_page;
+pub mod moments;
 pub mod networks;
 pub mod restore;
 mod review;
@@ -39,6 +40,7 @@ mod short_form;
 pub mod sign_in;
 pub mod stack_actions;
 mod stack_details;
+pub mod stack_restore;
 pub mod stacks;
 pub mod task;
 pub mod teams;
@@ -179,6 +181,11 @@ pub fn stack_link(name: &str) -> String {
 pub fn rollback_link(stack: &str, release: Option<u64>) -> String {
     let number = release.map(|number| number.to_string()).unwrap_or_default();
     link(&format!("/ui/rollback/{}", encode(stack)), &[("release", &number)])
+}
+
+/// URL of a stack's backups.
+pub fn moments_link(stack: &str) -> String {
+    format!("/ui/moments/{}", encode(stack))
 }
 
 /// URL of a volume's backups. `copy` may be empty if the volume has only one.

@@ -1,7 +1,7 @@
 //! `/ui/restore?volume=…&backup=…`: what `tepui volume restore --backup` does. It makes a copy, or with `replace=1`
-//! replaces the data of the backup's whole set.
+//! replaces the data of the backup's whole set. A stack's volumes are replaced by [`super::stack_restore`].
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use askama::Template;
 use axum::response::Response;
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use stack::volumes::{Host, Volume};
 use wire::query::Query;
 
 use super::backups::Wanted;
-use super::backups_link;
+use super::{backups_link, moments_link};
 use crate::activities::{About, Gate, Refusal, describe};
 use crate::frame::{Frame, NavItem, change_error, error_page, go_to, page};
 use crate::prose;
@@ -57,6 +57,8 @@ struct Found {
     to: Host,
     /// The agents to choose from; none if the volume's is up.
     hosts: Vec<Host>,
+    /// The name of the stack that owns the volume.
+    stack: Option<String>,
 }
 
 impl Found {
@@ -76,7 +78,9 @@ impl Found {
 
         let subject = (&volume.reference(), Some(&volume));
         let choice = Box::pin(Choice::find(session, &volumes, subject, &to.id, &order.backup)).await?;
-        Ok(Found { volumes, volume, choice, to, hosts })
+        let owner =
+            session.master().stacks().await?.into_iter().find(|stack| stack.has_volume(&volume.volume));
+        Ok(Found { volumes, volume, choice, to, hosts, stack: owner.map(|stack| stack.name) })
     }
 
     /// Plans to replace the data of the backup's set, and reports the CLI's notes on that.
@@ -85,7 +89,11 @@ impl Found {
         session: &'a Session,
         servers: &UserServers,
     ) -> anyhow::Result<Restore<'a>> {
-        let Found { volumes, choice, to, .. } = self;
+        let Found { volumes, choice, to, stack, .. } = self;
+        if let Some(stack) = stack {
+            bail!("It belongs to the stack {stack}, whose volumes and release go back together.");
+        }
+
         let companions = choose_companions(volumes, choice);
         note_left_out(volumes, choice, &Vec::from_iter([choice].into_iter().chain(&companions)));
         Box::pin(Restore::in_place(session, servers.jobs(), volumes, choice, &companions, to.clone())).await
@@ -111,6 +119,7 @@ impl Found {
 }
 
 struct Preview {
+    stack: Option<String>,
     hosts: Vec<Host>,
     /// Its agent may still write to it, so no other agent can take its place.
     is_unreachable: bool,
@@ -130,7 +139,8 @@ async fn preview(servers: &UserServers, roles: &Roles, order: &Order) -> anyhow:
             Some(planned.map(|restore| restore.switch.consequence()).map_err(|error| describe(&error)));
     }
     let is_unreachable = found.volume.state == VolumeState::Unreachable;
-    Ok(Preview { is_unreachable, suggested_name: found.suggested_name(), hosts: found.hosts, consequence })
+    let suggested_name = found.suggested_name();
+    Ok(Preview { stack: found.stack, is_unreachable, suggested_name, hosts: found.hosts, consequence })
 }
 
 async fn run(servers: &UserServers, roles: &Roles, order: &Order, gate: Gate) -> anyhow::Result<String> {
@@ -176,7 +186,7 @@ impl RestorePage<'_> {
     /// Whether the form can succeed, perhaps with another agent.
     fn has_form(&self) -> bool {
         !matches!(self.preview.consequence, Some(Err(_)))
-            || (self.preview.hosts.len() > 1 && !self.preview.is_unreachable)
+            || (self.preview.hosts.len() > 1 && !self.preview.is_unreachable && self.preview.stack.is_none())
     }
 }
 

@@ -23,10 +23,10 @@ use stack::rollout::rollback::Rollback;
 use tokio::time::{Instant, sleep};
 use wire::query::Query;
 
+use super::stack_details::require_editor;
 use super::{rollback_link, stack_link};
-use crate::activities::{About, Gate, Refusal};
+use crate::activities::{About, Gate};
 use crate::frame::{Frame, NavItem, change_error, error_page, go_to, page};
-use crate::roles::Roles;
 use crate::session::PageRequest;
 use crate::user_servers::UserServers;
 use crate::{prose, time};
@@ -87,10 +87,7 @@ struct RollbackPage<'a> {
 
 /// The release in the query, if the user may roll the stack back.
 async fn admit(request: &PageRequest, name: &str) -> Result<Option<u64>, RequestError> {
-    if !Roles::load(request).await.may_edit(name) {
-        let Refusal(status, why) = Refusal::needs_editor(&format!("/{name}"));
-        return Err(RequestError::Refused(status, why));
-    }
+    require_editor(request, name).await?;
     let invalid = |_| RequestError::Refused(StatusCode::BAD_REQUEST, "A release is a number.".to_owned());
     request.parameter("release").map(str::parse).transpose().map_err(invalid)
 }

@@ -10,13 +10,16 @@ use client::{AddressList, App, History, WithJson, escape};
 use futures_util::future::join_all;
 use model::overview::{Apps, Jobs, Task};
 use model::releases::ReleaseSummary;
+use model::stack_restores::StackRestore;
 use model::stacks::{StackList, StackRecord, StackResult};
 use model::text::shell_word;
 
 use super::app_log::{self, MAX_TASKS, MergedLog};
 use super::service_names::ServiceNames;
 use super::{app_state, is_web_url, link};
+use crate::activities::Refusal;
 use crate::instance_names::InstanceNames;
+use crate::roles::Roles;
 use crate::session::PageRequest;
 
 /// Maximum number of apps whose addresses are requested at the same time.
@@ -31,6 +34,8 @@ pub struct Details {
     pub history: Vec<StackResult>,
     /// The user whose command is changing the stack.
     pub changed_by: Option<String>,
+    /// The restore that is unfinished, or that was the last change.
+    pub restore: Option<StackRestore>,
     /// Whether an app can be started again.
     pub has_stopped: bool,
     pub names: ServiceNames,
@@ -101,8 +106,13 @@ impl Details {
             ports.extend(port_rows(app));
         }
 
+        let is_current = |restore: &StackRestore| {
+            !restore.is_finished
+                || record.last_result.as_ref().is_some_and(|result| result.message == restore.outcome())
+        };
         Details {
             ports,
+            restore: record.restore.as_deref().cloned().filter(is_current),
             urls: Vec::new(),
             names: ServiceNames::new(record),
             releases: record.releases.clone(),
@@ -114,6 +124,10 @@ impl Details {
                 .map(|lease| lease.user.clone()),
             has_stopped: apps.iter().any(|app| stopped_count(app).is_some()),
         }
+    }
+
+    pub fn is_restoring(&self) -> bool {
+        self.restore.as_ref().is_some_and(|restore| !restore.is_finished)
     }
 
     /// Whether the last command has deployed the newest release, instead of failing on its way to something else.
@@ -129,6 +143,14 @@ impl Details {
     pub async fn read(request: &PageRequest, stack: &str, apps: &[WithJson<App>]) -> Details {
         Details::new(apps, &record(request, stack).await.unwrap_or_default())
     }
+}
+
+pub async fn require_editor(request: &PageRequest, stack: &str) -> Result<(), RequestError> {
+    if Roles::load(request).await.may_edit(stack) {
+        return Ok(());
+    }
+    let Refusal(status, why) = Refusal::needs_editor(&format!("/{stack}"));
+    Err(RequestError::Refused(status, why))
 }
 
 /// The record of a stack, if the user may view it.

@@ -15,8 +15,10 @@ use model::volumes::VolumeList;
 use super::app_log::MergedLog;
 use super::app_state::{self, ticks};
 use super::stack_details::{self, Details};
+use super::stack_restore::{resume_link, undo_link};
 use super::{
-    Pager, ROWS, app_link, app_problems, backups_link, job_link, jobs, link, rollback_link, stack_link,
+    Pager, ROWS, app_link, app_problems, backups_link, job_link, jobs, link, moments_link, rollback_link,
+    stack_link,
 };
 use crate::amounts::{count, counted, megabytes, number};
 use crate::frame::{Frame, NavItem, error_page, page};
@@ -134,7 +136,7 @@ struct StackPage {
     /// The paths of the named volumes, each with the ids of its workloads.
     volumes: BTreeMap<String, Vec<String>>,
     log: MergedLog,
-    /// The page of a rollback that this user has begun.
+    /// The page of a rollback or restore that this user has begun.
     activity: Option<String>,
     now: f64,
 }

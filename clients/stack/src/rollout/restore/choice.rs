@@ -50,6 +50,8 @@ pub struct Prepared {
     pub(super) is_resumed: bool,
     /// What it will do, in lines.
     pub preview: String,
+    /// The volumes that keep their present data although the release uses them.
+    pub left_out: Vec<String>,
 }
 
 /// The lines of a preview, and the volumes that keep their data although the release uses them.
@@ -120,7 +122,12 @@ impl Restorer<'_> {
         let mut restore = match (unfinished, &request.target) {
             (Some(restore), target) if resumes(restore, target) => {
                 let preview = format!("{name}: resuming {}", restore.title());
-                return Ok(Prepared { restore: restore.clone(), is_resumed: true, preview });
+                return Ok(Prepared {
+                    restore: restore.clone(),
+                    is_resumed: true,
+                    preview,
+                    left_out: Vec::new(),
+                });
             }
             (Some(restore), Target::Moment(_)) => {
                 bail!("{name}: {} is unfinished; {}", restore.title(), restore.remedy(name))
@@ -154,7 +161,7 @@ impl Restorer<'_> {
              Nothing was changed",
             visible(&left_out.join(", "))
         );
-        Ok(Prepared { restore, is_resumed: unfinished.is_some(), preview })
+        Ok(Prepared { restore, is_resumed: unfinished.is_some(), preview, left_out })
     }
 
     async fn plan_moment(

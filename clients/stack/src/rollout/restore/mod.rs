@@ -106,8 +106,7 @@ impl Restorer<'_> {
             bail!("{error:#}\ntepui: {name}: nothing was changed");
         }
 
-        let StackRestore { is_undo, moment, volumes, .. } = &course.restore;
-        for volume in volumes {
+        for volume in &course.restore.volumes {
             if let Some(VolumeData::Replaced(id)) = &volume.displaced {
                 progress::note(format_args!(
                     "{}: its former data is kept as the replaced copy {id}",
@@ -115,7 +114,7 @@ impl Restorer<'_> {
                 ));
             }
         }
-        Ok(if *is_undo { "undid the last restore".to_owned() } else { format!("restored to {moment}") })
+        Ok(course.restore.outcome())
     }
 
     async fn follow(
