@@ -113,7 +113,9 @@ impl Restic<'_> {
                 if self.target.url.starts_with('/') {
                     remove_stray_keys(&Path::new(&self.target.url).join(&self.repository))?;
                 }
-                self.run(&["init"])
+                self.run(&["init"])?;
+                // Beside a stray key, version 0.14 creates a repository that it may be unable to open.
+                self.run(&["cat", "config", "--no-lock"])
             }
             opened => opened,
         }

@@ -313,7 +313,7 @@ impl Restic<'_> {
         }
 
         let errors = self.target.login().iter().fold(errors, |errors, login| errors.replace(login, ""));
-        Err(ResticError::explain(&errors, &self.target.shown()).into())
+        Err(ResticError::explain(&errors, &self.target.shown()).in_repository(&self.repository).into())
     }
 
     /// Collects restic's output, except for its status lines, which update the job's progress instead.

@@ -79,6 +79,9 @@ const WRITE_SIGNS: [&str; 8] = [
     "RemoveObject",
 ];
 
+/// What versions 0.18 and 0.14 say after a `restic init` that has saved its key, but no config.
+const STRAY_KEY_SIGNS: [&str; 2] = ["already contains keys", "config or key"];
+
 /// A failed run of restic.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
@@ -157,6 +160,18 @@ impl ResticError {
              follow the advice of `restic check`, and back up again"
         );
         ResticError { cause: Cause::LostPack, message }
+    }
+
+    /// Adds the way out if the creation of this repository may have been interrupted. tepui can delete no remote file.
+    pub(super) fn in_repository(mut self, repository: &str) -> ResticError {
+        if STRAY_KEY_SIGNS.iter().any(|sign| self.message.contains(sign)) {
+            self.message = format!(
+                "{}; if the target has no files in {repository}/snapshots and {repository}/data, the first backup was \
+                 interrupted: delete {repository} there",
+                self.message
+            );
+        }
+        self
     }
 
     pub(super) fn is_damage(&self) -> bool {
@@ -270,6 +285,18 @@ mod tests {
                       anna (UID 1, GID 1)\nlock was created at 2026-01-01";
         assert_eq!(ResticError::explain(locked, "T").lock_holder(), Some("laptop"));
         assert!(!is_futile_retry("Save(<data/9e5b>) returned error, retrying after 1s: connection reset"));
+    }
+
+    #[test]
+    fn only_a_stray_key_suggests_deleting_the_repository() {
+        for (errors, is_suggested) in [
+            ("Fatal: create key in repository at T failed: repository already contains keys", true),
+            ("Fatal: config or key 5e1f is damaged: ciphertext verification failed", true),
+            ("ignoring error for /data/f: ciphertext verification failed", false),
+        ] {
+            let message = ResticError::explain(errors, "T").in_repository("path-shop").to_string();
+            assert_eq!(message.contains("delete path-shop"), is_suggested, "{message}");
+        }
     }
 
     #[test]

@@ -155,7 +155,8 @@ impl Upload {
             Err(error) => {
                 // Create it only if the root repository exists: otherwise the target isn't mounted.
                 self.restic(ROOT_REPOSITORY, &["cat", "config", "--no-lock"])?;
-                self.restic(STATE_REPOSITORY, &["init"]).map_err(|_| error)?;
+                self.restic(STATE_REPOSITORY, &["init"])
+                    .map_err(|why| anyhow::anyhow!("{error:#}; and to create it: {why}"))?;
                 Vec::new()
             }
         };
