@@ -76,7 +76,7 @@ fn services_have_one_name_and_an_editor_has_buttons_for_a_bad_night() {
 
     assert_contains(&page_text(&browser, "overview"), &["://shop.example", "In use on each host", " CPU"]);
     assert_contains(&page_text(&browser, "stack"), &["sales_report", "Show <b>prices</b>"]);
-    assert_eq!(shell("tepui compose history | grep -c 'dana.*rolled back'"), "3");
+    assert_eq!(shell("tepui compose history | grep -c 'dana.*rolled back to'"), "3");
     for path in ["/stacks", "/v2/apps", "/volumes"] {
         assert_contains(
             &user.run(&format!("tepui audit dana {path} --json")),
