@@ -13,7 +13,7 @@ use super::snapshot::program;
 use super::{Result, refused};
 use crate::service::named_volumes::{PROJECT_RECORDS, project_records};
 
-const RECORD_PREFIX: &str = ".tepui-";
+pub(super) const RECORD_PREFIX: &str = ".tepui-";
 /// A record is read into memory at each launch.
 const MAX_RECORD_BYTES: u64 = 64 << 20;
 

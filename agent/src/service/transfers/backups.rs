@@ -2,8 +2,9 @@
 
 use std::cell::Cell;
 use std::path::Path;
+use std::sync::OnceLock;
 use std::time::{Duration, Instant, UNIX_EPOCH};
-use std::{fs, io};
+use std::{fs, io, panic, thread};
 
 use locking::lock;
 use model::limits::Usage;
@@ -15,7 +16,7 @@ use serving::problems::{self, Subject};
 use super::job::Job;
 use super::restic::{PROGRAM, Restic, summary};
 use super::restic_errors::{Cause, ResticError};
-use super::snapshot::{Reading, size_of_tree};
+use super::snapshot::{self, Reading, size_of_tree};
 use super::staging::Staging;
 use super::{Result, TransferError, Transfers, holes, refused};
 use crate::service::named_volumes::project_records;
@@ -234,24 +235,55 @@ impl Transfers {
         }
 
         // Without restic, don't wait for the turn.
-        super::snapshot::program(PROGRAM)?;
+        snapshot::program(PROGRAM)?;
         // Within the turn no other job of this agent adds a backup, so the listing has the last order.
         let turn = lock(&self.restic_turn);
         let reader = Restic { patience: SHORT_PATIENCE, ..restic.clone() };
-        let mut listing = reader.listing(order)?;
-        job.progress.send_modify(|progress| progress.lines = Some(listing.lines()));
-        if order.transfer.job != SCHEDULED_JOB {
-            self.require_room_for_manual(&listing, volume)?;
-        }
+        let open = || -> Result<(Listing<'_>, Vec<Member>)> {
+            let listing = reader.listing(order)?;
+            job.progress.send_modify(|progress| progress.lines = Some(listing.lines()));
+            if order.transfer.job != SCHEDULED_JOB {
+                self.require_room_for_manual(&listing, volume)?;
+            }
+            let retained = self.report_newer_backups(order, job, &listing, &members);
+            Ok((listing, retained))
+        };
 
-        let retained = self.report_newer_backups(order, job, &listing, &members);
+        let is_open = OnceLock::new();
+        let take = |reading| {
+            let may_pause = || match is_open.get() {
+                Some(false) => Err(refused("the repository can't be used")),
+                known => Ok(known.is_some()),
+            };
+            let volumes: Vec<&VolumeRef> = members.iter().map(|member| &member.volume).collect();
+            self.check_marks(order, &members)?;
+            self.snapshot(
+                job,
+                &volumes,
+                order.transfer.max_pause.unwrap_or(DEFAULT_MAX_PAUSE),
+                reading,
+                &may_pause,
+            )
+        };
 
         // Only root can show restic the data under the name that a backup has.
         let reading = if rustix::process::geteuid().is_root() { Reading::InPlace } else { Reading::Copy };
-        let mut upload = |reading| self.upload(order, &restic, &members, reading, &mut listing, &clock);
+        // restic takes half a second to derive its key, during which the volumes are copied ahead.
+        let (opened, taken) = thread::scope(|scope| {
+            let opening = scope.spawn(|| {
+                let opened = panic::catch_unwind(panic::AssertUnwindSafe(open));
+                is_open.get_or_init(|| matches!(opened, Ok(Ok(_))));
+                opened
+            });
+            let taken = take(reading);
+            (opening.join().flatten(), taken)
+        });
+        let (mut listing, retained) = opened.unwrap_or_else(|cause| panic::resume_unwind(cause))?;
+
+        let mut upload = |snapshots| self.upload(order, &restic, &members, snapshots, &mut listing, &clock);
         // A launch waits for a volume that is read in place, so start over from a copy.
-        match upload(reading) {
-            Err(TransferError::Awaited) => upload(Reading::Copy)?,
+        match taken.and_then(&mut upload) {
+            Err(TransferError::Awaited) => upload(take(Reading::Copy)?)?,
             uploaded => uploaded?,
         }
 
@@ -272,23 +304,18 @@ impl Transfers {
         Ok(())
     }
 
-    /// Takes snapshots of all members together, and saves each as a restic backup within the team's share of the target.
-    /// Adds what it has saved to the listing.
+    /// Saves the snapshot of each member as a restic backup, within the team's share of the target. Adds what it has
+    /// saved to the listing.
     fn upload(
         &self,
         order: &Order,
         restic: &Restic<'_>,
         members: &[&Member],
-        reading: Reading,
+        snapshots: Vec<snapshot::Snapshot>,
         listing: &mut Listing<'_>,
         clock: &ServerClock,
     ) -> Result<()> {
         let job = restic.job;
-        let volumes: Vec<&VolumeRef> = members.iter().map(|member| &member.volume).collect();
-        let max_pause = order.transfer.max_pause.unwrap_or(DEFAULT_MAX_PAUSE);
-        self.check_marks(order, members)?;
-        let snapshots = self.snapshot(job, &volumes, max_pause, reading)?;
-
         let host = order.stamp.as_ref().map_or("", |stamp| &stamp.host);
         let mut set = listing.next(host, clock.now_ms());
         set.backup.set = hex::encode(random::<8>());
@@ -355,6 +382,7 @@ impl Transfers {
 
         // Launches wait for the volumes that were read in place.
         drop(snapshots);
+        let volumes: Vec<&VolumeRef> = members.iter().map(|member| &member.volume).collect();
         self.raise_marks(order, job, &volumes, set.backup.time_ms);
         Ok(())
     }

@@ -64,6 +64,11 @@ impl Job {
             end.set_read_timeout(Some(timeout))?;
             end.set_write_timeout(Some(timeout))?;
         }
+        if transfer.step == Step::Export {
+            // The next chunk is packed while the last one travels. Only root may exceed the system's limit.
+            let _ = rustix::net::sockopt::set_socket_send_buffer_size_force(&job_end, CHUNK_BYTES);
+        }
+
         let run = format!("{RUN_PREFIX}{}", hex::encode(random::<8>()));
         let job = Job {
             step: transfer.step.clone(),

@@ -15,7 +15,7 @@ use crate::service::named_volumes::project_records;
 
 /// How long the master may take for the other volumes of the move. It cancels the job when it gives up.
 pub(super) const MOVE_TIME: Duration = Duration::from_secs(86_400);
-const BUFFER: usize = 256 << 10;
+pub(super) const BUFFER: usize = 256 << 10;
 /// How much is written between two checks of the room.
 const CHECK_BYTES: u64 = 4 << 20;
 

@@ -21,7 +21,7 @@ use runtime::ContainerId;
 use rustix::fs::{Mode, OFlags};
 
 use super::job::Job;
-use super::mirror::{Receiver, Sender, Writers};
+use super::mirror::{Change, Receiver, Sender, Spool, Writers};
 use super::staging::{DISK_FULL, Staging, describe_shortage};
 use super::{Result, TransferError, Transfers, gate, refused};
 use crate::logic::View;
@@ -112,7 +112,8 @@ fn can_reflink(directory: &Path) -> bool {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reading {
     InPlace,
-    CopyIfRoom,
+    /// For an archive. The copy of a used volume is a spool too.
+    SpoolIfRoom,
     Copy,
 }
 
@@ -130,10 +131,40 @@ enum Method {
     /// The data, its inode, and the hold on launches.
     InPlace(PathBuf, u64, gate::Guard),
     Reflink,
-    Passes(Sender, Receiver),
+    Passes(Sender, Destination),
+}
+
+enum Destination {
+    Tree(Receiver),
+    Spool(Spool),
+}
+
+impl Destination {
+    fn apply(&mut self, change: Change) -> Result<()> {
+        match self {
+            Destination::Tree(receiver) => Ok(receiver.apply(change)?),
+            Destination::Spool(spool) => Ok(spool.apply(change)?),
+        }
+    }
+}
+
+impl Drop for Snapshot {
+    fn drop(&mut self) {
+        if self.in_place().is_none() {
+            self.staging.delete_later(self.bytes);
+        }
+    }
 }
 
 impl Snapshot {
+    /// The spool with its data and records, if the staging directory doesn't have them as files.
+    pub(super) fn complete_spool(&mut self) -> Result<Option<&Spool>> {
+        let Method::Passes(_, Destination::Spool(spool)) = &mut self.method else { return Ok(None) };
+        let records = Vec::from_iter(project_records(&self.staging.0));
+        Sender::send_beside(&self.staging.0, &records, &mut |change| Ok(spool.apply(change)?))?;
+        Ok(Some(spool))
+    }
+
     pub(super) fn in_place(&self) -> Option<&Path> {
         if let Method::InPlace(data, ..) = &self.method { Some(data) } else { None }
     }
@@ -273,13 +304,13 @@ impl Transfers {
         let is_reflinked = can_reflink(&staging.0);
 
         let needed = planned_bytes.entry(root.clone()).or_default();
-        let spare = self.spare(&root);
+        let spare = self.await_spare(&root, if is_reflinked { 0 } else { *needed + bytes });
         let has_room = is_writable && (is_reflinked || *needed + bytes < spare);
 
-        let prefers_in_place = reading == Reading::InPlace || (reading == Reading::CopyIfRoom && !has_room);
+        let prefers_in_place = reading == Reading::InPlace || (reading == Reading::SpoolIfRoom && !has_room);
         if prefers_in_place {
             let guard = Transfers::hold(job, &[volume])?;
-            if let Some(data) = data
+            if let Some(data) = data.clone()
                 && self.users(&[volume])?.is_empty()
             {
                 self.copy_records(volume, &staging)?;
@@ -300,8 +331,10 @@ impl Transfers {
 
         let method = if is_reflinked {
             Method::Reflink
+        } else if reading == Reading::SpoolIfRoom && data.is_some() {
+            Method::Passes(Sender::default(), Destination::Spool(Spool::new(&staging.0)?))
         } else {
-            Method::Passes(Sender::default(), Receiver::new(&staging.0)?)
+            Method::Passes(Sender::default(), Destination::Tree(Receiver::new(&staging.0)?))
         };
         Ok(Snapshot { staging, bytes, method, root })
     }
@@ -338,13 +371,13 @@ impl Transfers {
         let bytes = size_of_tree(&data)?;
         job.progress.send_modify(|progress| progress.total = bytes);
         let staging = Staging::create(&orphan.root, None)?;
-        let spare = self.spare(&orphan.root);
+        let spare = self.await_spare(&orphan.root, bytes);
         let method = if can_reflink(&staging.0) {
             Method::Reflink
         } else if bytes >= spare {
             return Err(refused(describe_shortage(bytes, spare)));
         } else {
-            Method::Passes(Sender::default(), Receiver::new(&staging.0)?)
+            Method::Passes(Sender::default(), Destination::Tree(Receiver::new(&staging.0)?))
         };
         let mut copy = Snapshot { staging, bytes, method, root: orphan.root.clone() };
         self.copy_directory(job, &data, &mut copy, Writers::Stopped, &|| Ok(()))?;
@@ -365,7 +398,7 @@ impl Transfers {
         let check = || {
             if checked_at.get().elapsed() > ROOM_CHECK_INTERVAL {
                 checked_at.set(Instant::now());
-                if self.spare(&copy.root) == 0 {
+                if self.await_spare(&copy.root, 0) == 0 {
                     return Err(refused(DISK_FULL));
                 }
             }
@@ -373,11 +406,11 @@ impl Transfers {
         };
 
         match (&mut copy.method, writers) {
-            (Method::Passes(sender, receiver), Writers::Running) if copy.bytes > SMALL_VOLUME => {
-                sender.copy_ahead(data, &mut |change| Ok(receiver.apply(change)?), &check)
+            (Method::Passes(sender, destination), Writers::Running) if copy.bytes > SMALL_VOLUME => {
+                sender.copy_ahead(data, &mut |change| destination.apply(change), &check)
             }
-            (Method::Passes(sender, receiver), Writers::Stopped) => {
-                sender.pass(data, writers, &mut |change| Ok(receiver.apply(change)?), &check).map(drop)
+            (Method::Passes(sender, destination), Writers::Stopped) => {
+                sender.pass(data, writers, &mut |change| destination.apply(change), &check).map(drop)
             }
             (Method::Reflink, Writers::Stopped) => {
                 let mut cp = program("cp")?;
@@ -390,12 +423,14 @@ impl Transfers {
     }
 
     /// Takes snapshots of volumes as of one moment: copies ahead, freezes their containers, copies the rest, and thaws.
+    /// The pause waits for `may_pause`, whose failure also ends the copy ahead.
     pub(super) fn snapshot(
         &self,
         job: &Job,
         volumes: &[&VolumeRef],
         max_pause: Duration,
         reading: Reading,
+        may_pause: &dyn Fn() -> Result<bool>,
     ) -> Result<Vec<Snapshot>> {
         job.progress.send_modify(|progress| progress.total = 0);
         let mut planned_bytes = BTreeMap::new();
@@ -408,10 +443,12 @@ impl Transfers {
             .copied()
             .zip(&mut snapshots)
             .partition(|(_, snapshot)| snapshot.in_place().is_some());
-        let check_in_place = || in_place.iter().try_for_each(|(_, snapshot)| snapshot.check());
+        let is_ready =
+            || in_place.iter().try_for_each(|(_, snapshot)| snapshot.check()).and_then(|()| may_pause());
         for (volume, copy) in &mut copies {
-            self.copy(job, volume, copy, Writers::Running, &check_in_place)?;
+            self.copy(job, volume, copy, Writers::Running, &|| is_ready().map(drop))?;
         }
+        job.wait(Duration::MAX, is_ready)?;
 
         let copied: Vec<&VolumeRef> = copies.iter().map(|(volume, _)| *volume).collect();
         let _turn = lock(&self.pause_turn);

@@ -3,6 +3,7 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use model::file_names::encode;
@@ -10,7 +11,7 @@ use model::volumes::transfers::VolumeRef;
 use security::access;
 
 use super::job::Job;
-use super::{Result, Transfers, refused};
+use super::{Result, TICK, Transfers, refused};
 use crate::service::Paths;
 use crate::service::checkpoint::{Directories, remove_tree};
 use crate::service::disk::{bounded_team, spare_bytes};
@@ -27,6 +28,18 @@ pub(super) fn describe_shortage(needed: u64, spare: u64) -> String {
         needed.div_ceil(1 << 20),
         spare >> 20
     )
+}
+
+/// The bytes of the copies that are being deleted after their jobs.
+static LEAVING_BYTES: AtomicU64 = AtomicU64::new(0);
+
+/// Counts in [`LEAVING_BYTES`] until it is dropped.
+struct Leaving(u64);
+
+impl Drop for Leaving {
+    fn drop(&mut self) {
+        LEAVING_BYTES.fetch_sub(self.0, Ordering::SeqCst);
+    }
 }
 
 /// A directory with `data` in it. It is deleted when dropped.
@@ -61,11 +74,23 @@ impl Staging {
     pub(super) fn data(&self) -> PathBuf {
         self.0.join("data")
     }
+
+    /// Deletes it without holding up the job's answer. Jobs that lack room wait for these `bytes`.
+    pub(super) fn delete_later(&mut self, bytes: u64) {
+        LEAVING_BYTES.fetch_add(bytes, Ordering::SeqCst);
+        let remains = (Staging(std::mem::take(&mut self.0)), Leaving(bytes));
+        // Without a thread, it is dropped here.
+        let _ = std::thread::Builder::new().name("deletion".to_owned()).spawn(move || drop(remains));
+    }
 }
 
 impl Drop for Staging {
     fn drop(&mut self) {
         let directory = std::mem::take(&mut self.0);
+        if directory.as_os_str().is_empty() {
+            return;
+        }
+
         let is_in_async_runtime = tokio::runtime::Handle::try_current().is_ok();
         if is_in_async_runtime {
             // A large tree would block other tasks. The deletion goes on without its handle.
@@ -98,7 +123,7 @@ impl Allowance<'_> {
         if bytes > self.disk && self.disk < self.quota {
             return Err(refused(describe_shortage(bytes, self.disk)));
         }
-        if self.transfers.spare(self.transfers.paths.work_dir()) == 0 {
+        if self.transfers.await_spare(self.transfers.paths.work_dir(), 0) == 0 {
             return Err(refused(DISK_FULL));
         }
         let room = self.team.as_ref().and_then(|team| self.transfers.disks.room(team));
@@ -116,8 +141,16 @@ impl Allowance<'_> {
 }
 
 impl Transfers {
-    pub(super) fn spare(&self, path: &Path) -> u64 {
-        spare_bytes(self.min_free, path)
+    /// The spare bytes of a disk, once they exceed `needed`, or no earlier job's copy is left to delete.
+    pub(super) fn await_spare(&self, path: &Path, needed: u64) -> u64 {
+        loop {
+            let may_grow = LEAVING_BYTES.load(Ordering::SeqCst) > 0;
+            let spare = spare_bytes(self.min_free, path);
+            if spare > needed || !may_grow {
+                return spare;
+            }
+            std::thread::park_timeout(TICK);
+        }
     }
 
     /// The team whose limits apply to a volume.
@@ -142,7 +175,8 @@ impl Transfers {
         }
         let quota =
             quota.ok_or_else(|| refused("the agent doesn't know the team's disk quota yet; try again"))?;
-        let disk = self.spare(&staging.0);
+        let disk =
+            LEAVING_BYTES.load(Ordering::SeqCst).saturating_add(spare_bytes(self.min_free, &staging.0));
         Ok((staging, Allowance { transfers: self, team, quota, disk }))
     }
 }

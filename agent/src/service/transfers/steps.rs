@@ -1,5 +1,6 @@
 //! Executes the step of a job, on its thread.
 
+use std::io::BufWriter;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
@@ -11,6 +12,7 @@ use model::volumes::transfers::{Order, Step, Transfer, VolumeRef};
 use security::access::{Object, TeamId};
 
 use super::job::Job;
+use super::moves::BUFFER;
 use super::snapshot::{self, Reading, SETTLE_TIME};
 use super::staging::Staging;
 use super::{Result, Transfers, archive, refused};
@@ -132,10 +134,14 @@ impl Transfers {
         let volume = &transfer.volume;
         let was_sealed = self.is_sealed(volume);
         // A launch aborts a read in place, and a stream can't be retried, so a copy is preferred.
-        let reading = if was_sealed { Reading::InPlace } else { Reading::CopyIfRoom };
-        let copies =
-            self.snapshot(job, &[volume], transfer.max_pause.unwrap_or(DEFAULT_MAX_PAUSE), reading)?;
-        let copy = &copies[0];
+        let reading = if was_sealed { Reading::InPlace } else { Reading::SpoolIfRoom };
+        let max_pause = transfer.max_pause.unwrap_or(DEFAULT_MAX_PAUSE);
+        let mut copies = self.snapshot(job, &[volume], max_pause, reading, &|| Ok(true))?;
+        let copy = &mut copies[0];
+        if let Some(spool) = copy.complete_spool()? {
+            return spool.pack(&mut BufWriter::with_capacity(BUFFER, stream), &|| job.require_wanted());
+        }
+
         let check = || {
             if was_sealed && !self.is_sealed(volume) {
                 return Err(refused("the move was cancelled"));

@@ -2,10 +2,13 @@
 //! passes run while containers write, so that they have to pause only for the last.
 //!
 //! A [`Sender`] turns the directory into [`Change`]s, and a [`Receiver`] applies them: in the same process for a backup,
-//! and on another agent for a move. The copy keeps owners, modes, times, hard links, holes and extended attributes.
+//! and on another agent for a move. For an export a [`Spool`] does. The copy keeps owners, modes, times, hard links, holes
+//! and extended attributes.
 
 mod receiver;
 mod sender;
+mod spool;
+mod spool_archive;
 #[cfg(test)]
 mod tests;
 
@@ -15,6 +18,7 @@ use prost::Message;
 
 pub(super) use receiver::Receiver;
 pub(super) use sender::{Sender, Writers};
+pub(super) use spool::Spool;
 
 /// The unit in which a changed file is compared. Each takes 24 bytes of the sender's memory.
 const BLOCK: usize = 128 << 10;

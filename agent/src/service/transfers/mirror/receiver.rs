@@ -19,7 +19,7 @@ use super::sender::is_zero;
 use super::{BLOCK, Block, Change, HardLink, Metadata, SpecialFile, attribute_names};
 
 /// The smallest hole that is kept, and the least room that an entry takes.
-const PAGE: usize = 4096;
+pub(super) const PAGE: usize = 4096;
 const NO_LINK: OFlags = OFlags::NOFOLLOW.union(OFlags::CLOEXEC).union(OFlags::NONBLOCK);
 
 pub(in super::super) struct Receiver {
@@ -30,7 +30,7 @@ pub(in super::super) struct Receiver {
     bytes: u64,
 }
 
-fn out_of_order() -> io::Error {
+pub(super) fn out_of_order() -> io::Error {
     io::Error::other("the changes are invalid or out of order")
 }
 
@@ -84,7 +84,9 @@ impl Receiver {
             Change::Clear(offset) => clear(self.file()?, offset)?,
             Change::Close(metadata) => {
                 let file = self.file.take().ok_or_else(out_of_order)?;
-                file.set_len(metadata.size)?;
+                if file.metadata()?.len() != metadata.size {
+                    file.set_len(metadata.size)?;
+                }
                 restore(&file, &metadata)?;
             }
             Change::Link(link) => self.link(&link)?,
@@ -142,7 +144,7 @@ impl Receiver {
 }
 
 /// Writes a block. In a new one, pages of zeros stay holes. Returns the bytes of disk space that it has added.
-fn write(file: &File, Block { offset, data, is_new }: &Block) -> io::Result<u64> {
+pub(super) fn write(file: &File, Block { offset, data, is_new }: &Block) -> io::Result<u64> {
     if !is_new {
         return file.write_all_at(data, *offset).map(|()| 0);
     }

@@ -2,8 +2,8 @@
 //! and nothing but files and directories is opened.
 //!
 //! A file is skipped if its inode and change time are the same. A write through mmap updates that time only if it is
-//! the first to a clean page. So each pass that containers run beside begins with a sync, and a time counts only if it
-//! is from well before that. Any other file is read again, and compared block by block.
+//! the first to a clean page. So a time counts only if it is from well before the pass, and the pass has synced before
+//! reading the file. Any other file is read again, and compared block by block.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -64,6 +64,7 @@ struct Pass<'a> {
     device: u64,
     /// Change times before this, in seconds since the epoch, can be relied on.
     settled: i64,
+    has_synced: bool,
     path: Vec<Vec<u8>>,
     /// The first names of the files with several, by inode.
     linked: BTreeMap<u64, Vec<Vec<u8>>>,
@@ -87,7 +88,6 @@ impl Sender {
         if writers == Writers::Running
             && u32::try_from(fs_type).is_ok_and(|fs_type| RELIABLE_FILE_SYSTEMS.contains(&fs_type))
         {
-            rustix::fs::syncfs(&root).map_err(io::Error::from)?;
             settled = i64::try_from(now).unwrap_or(i64::MIN).saturating_sub(TIME_MARGIN);
         }
         let mut pass = Pass::new(sink, check, writers, root.metadata()?.dev(), settled);
@@ -148,6 +148,7 @@ impl<'a> Pass<'a> {
             writers,
             device,
             settled,
+            has_synced: false,
             path: Vec::new(),
             linked: BTreeMap::new(),
             bytes_read: 0,
@@ -236,10 +237,16 @@ impl<'a> Pass<'a> {
             }
             Opened::File(file, metadata) => {
                 let blocks = if let Some(Known::File { blocks, .. }) = sent { blocks } else { Vec::new() };
+                let is_settled = stat.ctime() < self.settled;
+                // A sync also writes out what earlier passes have copied, so a pass does without it if it can.
+                if is_settled && !std::mem::replace(&mut self.has_synced, true) {
+                    rustix::fs::syncfs(&file).map_err(io::Error::from)?;
+                }
+
                 (self.sink)(Change::Open(name.to_vec()))?;
                 let blocks = self.send_blocks(&file, metadata.size, &blocks)?;
                 (self.sink)(Change::Close(metadata))?;
-                Some(Known::File { stamp: (stat.ctime() < self.settled).then(|| stamp_of(&stat)), blocks })
+                Some(Known::File { stamp: is_settled.then(|| stamp_of(&stat)), blocks })
             }
             Opened::Link(first) => {
                 (self.sink)(Change::Link(HardLink { name: name.to_vec(), first }))?;
@@ -316,7 +323,9 @@ impl<'a> Pass<'a> {
         let mut blocks = Vec::new();
         let mut buffer = Vec::new();
         let mut next_offset = 0;
-        while let Some(offset) = next_block(file, next_offset)?.filter(|offset| *offset < size) {
+        while next_offset < size
+            && let Some(offset) = next_block(file, next_offset)?.filter(|offset| *offset < size)
+        {
             (self.check)()?;
             next_offset = offset + BLOCK as u64;
             buffer.resize(usize::try_from(size - offset).map_or(BLOCK, |rest| rest.min(BLOCK)), 0);
@@ -382,7 +391,9 @@ fn next_block(file: &File, offset: u64) -> io::Result<Option<u64>> {
 /// Fills the buffer from an offset. If the file was truncated meanwhile, the rest is filled with zeros.
 fn read_padded(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<()> {
     let mut filled = 0;
-    while let length @ 1.. = file.read_at(&mut buffer[filled..], offset + filled as u64)? {
+    while filled < buffer.len()
+        && let length @ 1.. = file.read_at(&mut buffer[filled..], offset + filled as u64)?
+    {
         filled += length;
     }
     buffer[filled..].fill(0);

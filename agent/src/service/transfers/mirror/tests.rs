@@ -20,6 +20,7 @@ struct Mirror {
     staging: tempfile::TempDir,
     sender: Sender,
     receiver: Receiver,
+    spool: Spool,
 }
 
 impl Mirror {
@@ -27,7 +28,8 @@ impl Mirror {
         let [source, staging] = [(); 2].map(|()| tempfile::tempdir().unwrap());
         shell(source.path(), script);
         let receiver = Receiver::new(staging.path()).unwrap();
-        Mirror { source, staging, sender: Sender::default(), receiver }
+        let spool = Spool::new(staging.path()).unwrap();
+        Mirror { source, staging, sender: Sender::default(), receiver, spool }
     }
 
     /// Returns the bytes of file content that were sent.
@@ -38,16 +40,51 @@ impl Mirror {
             change.write_to(&mut stream)?;
             let change = Change::read_from(&mut stream.as_slice())?;
             sent += if let Change::Write(block) = &change { block.data.len() } else { 0 };
+            self.spool.apply(change.clone())?;
             Ok(self.receiver.apply(change)?)
         };
         self.sender.pass(self.source.path(), writers, &mut sink, &|| Ok(())).unwrap();
         sent
     }
 
+    /// The spool's archive as GNU tar and an import unpack it, each in `data`.
+    fn unpack(&self) -> [tempfile::TempDir; 2] {
+        let mut archive = Vec::new();
+        self.spool.pack(&mut archive, &|| Ok(())).unwrap();
+
+        let [by_tar, imported] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        std::fs::write(by_tar.path().join("archive"), &archive).unwrap();
+        shell(by_tar.path(), "mkdir data; tar -C data --xattrs --xattrs-include='*' -xpf archive");
+        std::fs::create_dir(imported.path().join("data")).unwrap();
+        super::super::archive::unpack(archive.as_slice(), imported.path(), true, |_| Ok(())).unwrap();
+        [by_tar, imported]
+    }
+
     #[track_caller]
     fn assert_same(&self) {
         let script = "find . -printf '%p %M %U %n %T@ %l\\n' | sort; find . -type f -exec cksum {} + | sort";
-        assert_eq!(shell(&self.staging.path().join("data"), script), shell(self.source.path(), script));
+        let expected = shell(self.source.path(), script);
+        for copy in self.unpack().iter().chain([&self.staging]) {
+            assert_eq!(shell(&copy.path().join("data"), script), expected);
+        }
+    }
+}
+
+#[test]
+fn an_archive_has_long_names_odd_times_holes_and_attributes() {
+    let mut mirror = Mirror::of(
+        "d=$(printf %0120d 0); mkdir $d; echo 1 >$d/$d; ln $d/$d z; ln -s $d/$d link; touch -d @-1.25 old; \
+         touch -d @7 whole; head -c 9000 /dev/zero >zeros; \
+         for page in 1 31 32 33 70; do echo x | dd of=$d/holes bs=4k seek=$page conv=notrunc; done; truncate -s 9M $d/holes",
+    );
+    let key = "user.a=%";
+    setxattr(mirror.source.path().join("old"), key, b"x\n\0y", XattrFlags::empty()).unwrap();
+    mirror.pass(Writers::Stopped);
+
+    mirror.assert_same();
+    for copy in mirror.unpack() {
+        assert_eq!(getxattr(copy.path().join("data/old"), key, &mut [0_u8; 9][..]), Ok(4));
+        assert!(copy.path().join(format!("data/{:0120}/holes", 0)).metadata().unwrap().blocks() < 100);
     }
 }
 
