@@ -57,6 +57,19 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     execute(&flags, arguments::options(matches)?, Request::default())
 }
 
+/// The `depends_on` of a project, as pairs of app ids.
+fn dependencies_in(project: &compose::Project, stack: &str) -> Vec<(String, String)> {
+    let id = |service: &str| {
+        let [app, _] = compose::translate::ids(stack, service);
+        app
+    };
+    let mut pairs = Vec::new();
+    for (service, node) in &project.services {
+        pairs.extend(node.map("depends_on").map(|(dependency, _)| (id(service), id(dependency))));
+    }
+    pairs
+}
+
 pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_>) -> CommandResult {
     let run_flags: RunFlags = flags.typed();
     request.volumes |= run_flags.volumes.get()?;
@@ -79,7 +92,9 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
             let mut facts = Box::pin(read_facts(&clients, &source, request.volumes)).await?;
             let decision =
                 read::decide(&clients, &source, &mut facts, |facts| deletion::plan(facts, &source, request));
-            let Deletion { removal, last_change, hosts, warnings } = Box::pin(decision).await?;
+            let Deletion { mut removal, last_change, hosts, warnings } = Box::pin(decision).await?;
+            removal.dependencies =
+                source.project().map(|project| dependencies_in(project, name)).unwrap_or_default();
             warnings.into_iter().for_each(warn);
             let images = deletion::plan_images(&facts, &source, request, &removal);
 

@@ -93,7 +93,7 @@ async fn prepare(clients: &Clients, plan: &Plan) -> anyhow::Result<()> {
     Box::pin(create_resources(clients, plan)).await?;
 
     let obsolete: Vec<Key> = plan.deleted_first().cloned().collect();
-    Box::pin(teardown::delete_workloads(clients, &plan.stack.name, &obsolete)).await
+    Box::pin(teardown::delete_workloads(clients, &plan.stack.name, &obsolete, &[])).await
 }
 
 type Step<'a> = (&'a Object, &'a Action);
@@ -206,7 +206,7 @@ async fn stop_predecessors(
 async fn delete_former_kinds(clients: &Clients, plan: &Plan, steps: &[Step<'_>]) -> anyhow::Result<()> {
     let former: Vec<Key> =
         steps.iter().filter_map(|(object, _)| plan.handovers.get(&object.id)).cloned().collect();
-    Box::pin(teardown::delete_workloads(clients, &plan.stack.name, &former)).await
+    Box::pin(teardown::delete_workloads(clients, &plan.stack.name, &former, &[])).await
 }
 
 /// The steps of the objects that the command is about.

@@ -31,7 +31,12 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Deletes jobs, apps and pods. As under Compose, a service stops before its dependencies, which it may need to shut down.
-pub async fn delete_workloads(clients: &Clients, name: &str, keys: &[Key]) -> anyhow::Result<()> {
+pub async fn delete_workloads(
+    clients: &Clients,
+    name: &str,
+    keys: &[Key],
+    dependencies: &[(String, String)],
+) -> anyhow::Result<()> {
     let Clients { marathon, chronos, .. } = clients;
     for key in keys.iter().filter(|key| key.kind == Kind::Job) {
         let sent = chronos.send(Method::DELETE, &format!("/job/{}", escape(&key.id)), None).await;
@@ -40,7 +45,13 @@ pub async fn delete_workloads(clients: &Clients, name: &str, keys: &[Key]) -> an
 
     let mut remaining: Vec<&Key> =
         keys.iter().filter(|key| matches!(key.kind, Kind::App | Kind::Pod)).collect();
-    let apps = if remaining.len() > 1 { Feed::new(marathon, name).next().await?.apps } else { Vec::new() };
+    let mut apps =
+        if remaining.len() > 1 { Feed::new(marathon, name).next().await?.apps } else { Vec::new() };
+    for app in &mut apps {
+        let listed = dependencies.iter().filter(|(dependent, _)| *dependent == app.id);
+        app.dependencies.extend(listed.map(|(_, dependency)| dependency.clone()));
+    }
+
     while !remaining.is_empty() {
         // Each round deletes the apps that no remaining one depends on, or all of them if they form a cycle.
         let running = apps.iter().filter(|app| remaining.iter().any(|key| key.id == app.id));
@@ -64,7 +75,7 @@ pub async fn delete_workloads(clients: &Clients, name: &str, keys: &[Key]) -> an
 /// Carries out a removal: deletes or stops the workloads, then deletes the networks, and moves volumes to the trash.
 pub async fn run(clients: &Clients, name: &str, removal: &Removal) -> anyhow::Result<()> {
     let Clients { marathon, master, .. } = clients;
-    Box::pin(delete_workloads(clients, name, &removal.deleted)).await?;
+    Box::pin(delete_workloads(clients, name, &removal.deleted, &removal.dependencies)).await?;
     for app in &removal.stopped {
         Box::pin(stop(marathon, app)).await.with_context(|| format!("failed to stop {}", app.key))?;
     }

@@ -49,6 +49,8 @@ pub struct Removal {
     pub still_mounted: BTreeSet<String>,
     /// In the order of their deletion.
     pub deleted: Vec<Key>,
+    /// The ids of an app and of one that it depends on, by the files. A definition may lack an optional dependency.
+    pub dependencies: Vec<(String, String)>,
     /// Resident apps and pods, whose deletion would destroy their volumes.
     pub stopped: Vec<Stop>,
     /// Descriptions of the persistent volumes that are destroyed with their apps.
