@@ -11,11 +11,13 @@ use client::{Chronos, History, JobRun, JobTask, Waiting, WithJson, decoration, e
 use compose::stack::{Object, Retries};
 use http::Method;
 
+use crate::logic::health::network_owner::describe_absent_owner;
 use crate::logic::health::outages::{Absence, Blocker};
 use crate::logic::health::tasks::TaskLocation;
 use crate::logic::planner::plan::{self, Action, Plan};
 use crate::logic::planner::services::service_names;
 use crate::logic::planner::snapshot::Key;
+use crate::read::feed::Feed;
 use crate::read::{failed_output, outages};
 use crate::{Clients, progress};
 
@@ -111,6 +113,14 @@ impl OneShot<'_> {
     pub async fn run(&self, clients: &Clients, joins_active: bool) -> anyhow::Result<()> {
         let (chronos, name) = (&clients.chronos, self.name);
         let job = self.job_name()?;
+        if let Some(owner) = self.definition.job().and_then(|job| job.container.get()?.network_owner()) {
+            let stack = self.definition.label(compose::stack::LABEL).unwrap_or_default();
+            let apps = Feed::new(&clients.marathon, stack).next().await?.apps;
+            if let Some(why) = describe_absent_owner(&owner.app, &apps) {
+                bail!(RunFailed(format!("{name}: {why}")));
+            }
+        }
+
         let mut first_failure = None;
         let mut retry_count = 0;
         loop {

@@ -12,13 +12,17 @@ pub fn describe_absent(service: &App, apps: &[App]) -> Option<String> {
         return None;
     }
 
-    let id = service.container.network_owner()?.app;
+    describe_absent_owner(&service.container.network_owner()?.app, apps)
+}
+
+/// The same for any service in the network of the app `id`.
+pub fn describe_absent_owner(id: &str, apps: &[App]) -> Option<String> {
     // The deploy that has stopped an owner for a migration also starts it again.
     let will_run = |app: &App| app.instances > 0 || refuse_start(app).is_some();
     if apps.iter().any(|app| app.id == id && will_run(app)) {
         return None;
     }
-    Some(format!("it uses the network of {}, which doesn't run; start that first", visible(&id)))
+    Some(format!("it uses the network of {}, which doesn't run; start that first", visible(id)))
 }
 
 #[cfg(test)]

@@ -83,3 +83,19 @@ fn data_container_lends_its_volumes_after_it_has_exited() {
     let backup = run("tepui compose run -T backup sh -c 'cat /anon/f; ! touch /state/new'");
     assert_contains(&backup, &["written", "Read-only file system"]);
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_one_shot_guest_fails_without_its_owner() {
+    needs!();
+    let cluster = Comparison::with_project(
+        "services:
+  vpn: {image: IMAGE, command: sleep 1000}
+  fetch: {image: IMAGE, command: 'true', network_mode: 'service:vpn'}
+  app: {image: IMAGE, command: sleep 1000, depends_on: {fetch: {condition: service_completed_successfully}}}
+",
+    );
+
+    let output = cluster.in_project("! tepui compose up -d --no-deps fetch");
+    assert!(output.contains("it uses the network of /shop/vpn, which doesn't run"), "{output}");
+}
