@@ -3,12 +3,12 @@
 Where it can, it asks Docker for what tepui does on purpose, so that everything is still compared.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar
 
-from .case import COMPLETED, ENDLESS_RESTARTS, SHARED_MOUNTS, Command, Crash, Edit, Project, Step
+from .case import COMPLETED, ENDLESS_RESTARTS, SHARED_MOUNTS, Command, Crash, Edit, Project, Service, Step
 from .containers import Container, Entry
 from .situation import Situation
 
@@ -22,15 +22,25 @@ def listed_as(subject: str) -> Callable[[Function], Function]:
     return lambda function: function
 
 
+def servers_without_policy(project: Project, dependents: Iterable[Service]) -> set[str]:
+    jobs = project.jobs()
+    needed = {edge.service for s in dependents if s.name not in jobs for edge in s.edges}
+    servers = (s for s in project.all_services if s.has_port or s.health or s.name in needed)
+    return {service.name for service in servers if not service.restart} - jobs
+
+
 @listed_as("`restart`")
 def project_for_docker(project: Project) -> Project:
-    jobs = project.jobs()
-    needed = {edge.service for s in project.all_services if s.name not in jobs for edge in s.edges}
-    for service in project.all_services:
-        is_server = service.has_port or service.health or service.name in needed
-        if is_server and not service.restart and service.name not in jobs:
-            project = project.edited(Edit(service.name, "restart", "on-failure"))
+    for name in sorted(servers_without_policy(project, project.all_services)):
+        project = project.edited(Edit(name, "restart", "on-failure"))
     return project
+
+
+@listed_as("`restart`")
+def has_varying_policy(project: Project) -> bool:
+    """Whether a service is a server only while a dependent is in the files, or in an active profile."""
+    constant = (service for service in project.services.values() if not service.has_profile)
+    return servers_without_policy(project, constant) != servers_without_policy(project, project.all_services)
 
 
 @listed_as("`restart`")

@@ -63,6 +63,8 @@ def is_sound_project(project: Project) -> bool:
     sharers = sum(s.replicas for s in services for mount in project.mounts(s.name) if mount.kind == "memory")
     if any(service.is_absent and service.network_from for service in project.all_services):
         return False
+    if deliberate.has_varying_policy(project):
+        return False
 
     has_active = any(not service.has_profile for service in services)
     return has_active and sharers <= 1 and all(is_sound_service(project, service) for service in services)
