@@ -81,13 +81,18 @@ impl JobState {
 
     /// Moves the cursor and reports the runs before it as missed, except those that were launched.
     pub(super) fn miss_until(&mut self, now: Time, end: u64, reason: Reason) {
+        self.end_until(now, end, Outcome::Missed(reason));
+    }
+
+    /// Moves the cursor to `end`, and reports the runs before it that weren't launched with this outcome.
+    pub(super) fn end_until(&mut self, now: Time, end: u64, outcome: Outcome) {
         while self.record.next < end {
             let (from, to) = self.record.launched.gap(self.record.next);
             let to = to.min(end);
             if let Some((first, count)) = self.runs_between(from, to) {
                 let run = RunId::Due { series: self.record.series, number: first };
                 let due = self.due_time(now, first);
-                self.report(now, run, count, due, Outcome::Missed(reason));
+                self.report(now, run, count, due, outcome.clone());
             }
             self.record.next = from.max(to);
         }

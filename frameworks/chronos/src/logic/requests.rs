@@ -1,6 +1,6 @@
 //! API requests: create, replace, delete and run jobs.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::JobName;
@@ -196,7 +196,9 @@ impl State {
                     }
                 }
             }
-            let (disabled, counters) = (job.record.disabled, GivenCounters::default());
+            // It was idle as long as its parent was disabled.
+            let disabled = job.record.disabled || deleted.record.disabled;
+            let counters = GivenCounters::default();
             self.put_job(now, &child, Definition { spec, disabled, resumes: false, counters }, out);
         }
 
@@ -224,7 +226,7 @@ impl State {
         Ok(())
     }
 
-    /// Kills the tasks of a job, and ends runs that wait for a retry. The request is stored, since a KILL may be lost.
+    /// Kills the tasks of a job, and ends the runs that wait. The request is stored, since a KILL may be lost.
     fn kill_tasks(
         &mut self,
         now: Time,
@@ -233,13 +235,13 @@ impl State {
         out: &mut Vec<Effect>,
     ) -> Result<(), RequestError> {
         let mut job = self.job(name)?;
-        // A migration that was stopped must not start later, beside any version of its services.
-        let queued =
-            if job.spec.is_one_shot() { std::mem::take(&mut job.record.requested) } else { VecDeque::new() };
-        if job.record.runs.is_empty() && queued.is_empty() {
+        let queued = std::mem::take(&mut job.record.requested);
+        let due_end = self.due_end(now, &job);
+        if job.record.runs.is_empty() && queued.is_empty() && job.record.next >= due_end {
             return Ok(());
         }
 
+        job.end_until(now, due_end, Outcome::Killed);
         for request in queued {
             job.report(now, RunId::Requested(request.id), 1, request.at, Outcome::Killed);
         }
