@@ -1,5 +1,6 @@
 //! Creation and removal of overlay networks by operators.
 
+use core::net::SocketAddrV4;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -41,6 +42,16 @@ pub(in crate::logic) fn create(
                      vni {vni}. Remove it first, or choose another name"
             )))
         };
+    }
+
+    // Containers would take the host for a member of the network, and not reach it.
+    let agents = state.agents.values().filter_map(|agent| agent.facts.address.parse::<SocketAddrV4>().ok());
+    let mut hosts = agents.map(|address| *address.ip()).chain(state.networks.isolation.server_hosts());
+    if let Some(host) = hosts.find(|host| (new.subnet.first()..=new.subnet.last()).contains(host)) {
+        return Err(CallError::Conflict(format!(
+            "the subnet {} contains {host}, the address of a host of the cluster; choose another subnet",
+            new.subnet
+        )));
     }
 
     if networks.len() >= MAX_NETWORKS {

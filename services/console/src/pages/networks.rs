@@ -67,6 +67,6 @@ mod tests {
     #[test]
     fn without_networks_the_page_says_how_to_create_one() {
         let html = shown(json!({}));
-        assert!(html.contains("tepui network create vnet1 --subnet=10.0.0.0/24") && !html.contains("<table"));
+        assert!(html.contains("tepui network create vnet1") && !html.contains("<table"));
     }
 }

@@ -97,6 +97,10 @@ impl Isolation {
     pub(in crate::logic) fn has_server(&self, address: core::net::Ipv4Addr) -> bool {
         self.servers.as_ref().is_some_and(|servers| servers.hosts.contains(&address))
     }
+
+    pub(super) fn server_hosts(&self) -> impl Iterator<Item = core::net::Ipv4Addr> {
+        self.servers.iter().flat_map(|servers| servers.hosts.iter().copied())
+    }
 }
 
 /// Handles the service's report of masters, ZooKeeper servers and gateways.
