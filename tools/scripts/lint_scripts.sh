@@ -59,6 +59,8 @@ classify_files() {
         # Git also lists files that were deleted but not staged.
         [[ -f $file && ! -L $file && -z ${exempt[$file]:-} ]] || continue
         case "$file" in
+        # A library, as its authors have published it.
+        *.min.js) ;;
         .github/workflows/*.yml | .github/workflows/*.yaml) workflow_files+=("$file") ;;
         *.sh | *.bash) shell_files+=("$file") ;;
         *.py | *.pyi) python_files+=("$file") ;;

@@ -22,15 +22,8 @@ withBrowser(folder, [], async newPage => {
     await Promise.all([page.waitForEvent("load"), page.click(selector)]);
     report("submitted", { url: page.url() });
   };
-  const instancesRun = count => until(`${count} instances run`, async () => {
-    if (await page.isVisible("#new-rows")) await submit("#new-rows");
-    return await page.locator("[aria-labelledby=instances] td .ok").count() === count;
-  });
-  // Uses separate requests, since the shown page gets no new sections.
-  const deploymentEnds = async () => {
-    await until("the deployment ends", async () => !(await (await page.request.get(page.url())).text()).includes('id="deployment"'));
-    await page.reload();
-  };
+  const instancesRun = count => until(`${count} instances run`, async () => await page.locator("[aria-labelledby=instances] td .ok").count() === count);
+  const deploymentEnds = () => until("the deployment ends", async () => await page.locator("#deployment *").count() === 0);
 
   await checkPage("cluster", `${master}/`);
   await checkPage("agents", `${master}/ui/agents`);
@@ -69,7 +62,7 @@ withBrowser(folder, [], async newPage => {
   await page.waitForURL("**/ui/app/shop/web");
   report("created");
   await instancesRun(1);
-  await page.locator("tr[data-live]", { hasText: "Healthy" }).waitFor();
+  await page.locator("[aria-labelledby=instances] tr", { hasText: "Healthy" }).waitFor();
   await deploymentEnds();
   await until("the app has charts", async () => { await page.reload(); return await page.locator(".chart").count() === 2 });
   await page.click(".tabbar a:text-is('Log')");
@@ -93,7 +86,7 @@ withBrowser(folder, [], async newPage => {
   await submit("#scale button.pri");
   await instancesRun(2);
   report("scaled");
-  await page.click("tr[data-live] th a");
+  await page.click("[aria-labelledby=instances] tbody th a");
   // The app's page has the same line in its log.
   await page.waitForURL("**/ui/task/**");
   await page.locator(".log", { hasText: "<script>alert(1)</script>" }).waitFor();

@@ -20,8 +20,8 @@
     const s = Math.floor(Math.abs(ms) / 1000), count = (size, unit) => `${Math.floor(s / size)} ${unit}`;
     return s >= 172800 ? count(86400, "days") : s >= 7200 ? count(3600, "hours") : s >= 120 ? count(60, "minutes") : count(1, s === 1 ? "second" : "seconds");
   };
-  const tick = () => {
-    for (const el of $$("time[datetime]:not([data-clock], [datetime=''])")) {
+  const tick = (from = document) => {
+    for (const el of $$("time[datetime]:not([data-clock], [datetime=''])", from)) {
       const at = Date.parse(el.dateTime), gone = Date.now() + skew - at;
       const text = "age" in el.dataset ? words(gone) : gone < 0 ? `in ${words(gone)}` : `${words(gone)} ago`;
       if (el.textContent !== text) el.textContent = text;
@@ -31,15 +31,21 @@
 
   // Sort in place where all rows are on the page; otherwise the link asks the server.
   const compare = new Intl.Collator(undefined, { numeric: true }).compare;
+  // The order that the user has chosen, by the text of the table's head. It also applies to each refresh.
+  const orders = new Map();
+  const arrange = table => {
+    const order = orders.get(table.tHead?.textContent);
+    if (!order || table.tBodies.length !== 1 || table.dataset.paged !== undefined) return false;
+    const text = row => row.cells[order.at].textContent.trim();
+    for (const other of $$("th[aria-sort]", table)) other.removeAttribute("aria-sort");
+    table.tHead.rows[0].cells[order.at].setAttribute("aria-sort", order.up ? "ascending" : "descending");
+    table.tBodies[0].append(...[...table.tBodies[0].rows].sort((a, b) => compare(text(a), text(b)) * (order.up ? 1 : -1)));
+    return true;
+  };
   const sort = link => {
     const head = link.closest("th"), table = head.closest("table");
-    if (table.tBodies.length !== 1 || table.dataset.paged !== undefined) return false;
-    const up = head.ariaSort !== "ascending", at = head.cellIndex;
-    const text = row => row.cells[at].textContent.trim();
-    for (const other of $$("th[aria-sort]", table)) other.removeAttribute("aria-sort");
-    head.setAttribute("aria-sort", up ? "ascending" : "descending");
-    table.tBodies[0].append(...[...table.tBodies[0].rows].sort((a, b) => compare(text(a), text(b)) * (up ? 1 : -1)));
-    return true;
+    orders.set(table.tHead.textContent, { at: head.cellIndex, up: head.ariaSort !== "ascending" });
+    return arrange(table);
   };
 
   // Log: scrolls to new lines while its end is in view. Scrolling up stops that, and clears the checkbox.
@@ -77,60 +83,54 @@
     $("[data-hits]").textContent = what ? `${hits} ${hits === 1 ? "line" : "lines"} on this page` : "";
   };
 
-  // Live pages: requests the same page again, and replaces the changed parts. Rows never move, and no element changes while it has
-  // the focus or a selection.
-  const comparable = el => {
-    const copy = el.cloneNode(true);
-    for (const time of $$("time", copy)) { time.textContent = time.dateTime; time.removeAttribute("title") }
-    return copy.innerHTML;
+  // Live pages: requests the same page again, and morphs this one into it. Only what the user is working with stays as it is.
+  const isTyped = el => el.matches("input, textarea") ? el.value !== el.defaultValue || el.checked !== el.defaultChecked
+    : el.matches("select") && [...el.options].some(option => option.selected !== option.defaultSelected);
+  const isReading = () => $("[data-follow]")?.checked === false || Boolean($("[data-find]")?.value);
+  const isSelected = el => !getSelection().isCollapsed && getSelection().containsNode(el, true);
+  const isInUse = el => el.nodeType === Node.ELEMENT_NODE && (isTyped(el)
+    || el.matches("[data-log], section:has(.log.stored), section:has(.term:not([hidden]))")
+    || (el.matches(".log, #log-older, [data-hits]") && (isReading() || isSelected(el))));
+  const morph = fresh => {
+    $$("table", fresh).forEach(arrange);
+    tick(fresh);
+    Idiomorph.morph(document.body, fresh.body.childNodes, { morphStyle: "innerHTML", callbacks: {
+      beforeNodeMorphed: (old, next) => !isInUse(old) || old.id !== next.id || old.name !== next.name,
+      beforeNodeRemoved: old => !old.matches?.("section:has(.term:not([hidden]))"),
+      beforeAttributeUpdated: name => name !== "open",
+      // A parsed script is inert.
+      afterNodeAdded: node => {
+        if (node.matches?.("script[src]")) node.replaceWith(Object.assign(document.createElement("script"), { type: node.type, src: node.getAttribute("src") }));
+      },
+    } });
+    document.title = fresh.title;
+    document.body.toggleAttribute("data-live-page", fresh.body.hasAttribute("data-live-page"));
+    enhance();
   };
-  // A log changes while it has the focus, but only while it is followed and not searched. So does the link to its older lines.
-  const isHeld = el => el.matches(".log, #log-older") ? !$("[data-follow]").checked || $("[data-find]").value : el.contains(document.activeElement);
-  const isInUse = el => isHeld(el) || (!getSelection().isCollapsed && getSelection().containsNode(el, true));
-  const put = fresh => {
-    for (const old of $$("[data-live]")) {
-      const next = fresh.getElementById(old.id);
-      old.classList.toggle("stale", !next);
-      if (!next || isInUse(old) || comparable(old) === comparable(next)) continue;
-      old.replaceChildren(...next.childNodes);
-      old.classList.remove("changed");
-      requestAnimationFrame(() => old.classList.add("changed"));
-    }
-    // New rows would move others, so they are only shown after a click on a link.
-    const added = $$("tr[data-live]", fresh).filter(row => !document.getElementById(row.id)).length;
-    more.hidden = !added;
-    more.textContent = `Show ${added} new`;
-  };
-  const live = $(".live"), lost = $("#not-live"), more = $("#new-rows");
   let lostAt = "";
   const refresh = async () => {
-    if (document.hidden || $(":popover-open")) return;
+    if (document.hidden || !document.body.hasAttribute("data-live-page")) return;
     let why = "What is shown may be out of date.";
     try {
       // A search of the log isn't repeated.
       const response = await fetch($("[data-latest]")?.href ?? location.href, { redirect: "manual", signal: AbortSignal.timeout(10_000) });
-      // An error page is reloaded as soon as the server returns the real one.
-      if ($("[data-error]")) { if (response.ok) location.reload(); return }
       // Without a valid session, pages redirect to the sign-in form, and scripts get status 401.
       if (response.type === "opaqueredirect" || response.status === 401) why = "Load this page again to sign in.";
-      if (response.status === 404) why = "What it shows is no longer there.";
-      if (!response.ok) throw new Error(response.status);
+      // During an outage, the last state says more than an error page.
+      const isPage = response.headers.get("content-type")?.startsWith("text/html");
+      if (!isPage || !(response.ok || [403, 404].includes(response.status) || $("[data-error]"))) throw new Error(response.status);
       const fresh = new DOMParser().parseFromString(await response.text(), "text/html");
       skew = Date.parse(fresh.documentElement.dataset.now) - Date.now();
-      put(fresh);
-      live.textContent = "Live";
-      live.className = "live st ok";
-      lost.hidden = true;
+      morph(fresh);
+      if (document.body.hasAttribute("data-live-page")) Object.assign($(".live"), { textContent: "Live", className: "live st ok" });
       lostAt = "";
     } catch {
       lostAt ||= new Date().toLocaleTimeString();
-      const text = `Not live since ${lostAt}. ${why}`;
+      const text = `Not live since ${lostAt}. ${why}`, lost = $("#not-live");
       if (lost.textContent !== text) lost.textContent = text;
       lost.hidden = false;
-      live.textContent = "Not live";
-      live.className = "live st wait";
+      Object.assign($(".live"), { textContent: "Not live", className: "live st wait" });
     }
-    tick();
   };
 
   // Appends new output to a log, which keeps the newest 2,000 lines.
@@ -157,6 +157,7 @@
   const isReady = async () => {
     const response = await fetch("/ui/", { method: "HEAD", redirect: "manual", signal: AbortSignal.timeout(10_000) }).catch(() => null);
     const hasLogin = response?.status !== 401 || location.pathname === "/ui/sign-in", answers = response && response.status < 500;
+    const lost = $("#not-live");
     lost.hidden = answers && hasLogin;
     if (lost.hidden) return true;
     lost.textContent = answers ? "Your session has expired. " : "The server doesn't answer. Nothing was sent; try again in some seconds.";
@@ -217,6 +218,13 @@
     const hit = sel => event.target.closest(sel);
     if (hit("[data-theme-toggle]")) setTheme(isDark() ? "light" : "dark");
     if (hit("thead a") && sort(hit("thead a"))) event.preventDefault();
+    // The browser would scroll to the panel.
+    if (hit(".tabbar a") && !event.ctrlKey && !event.metaKey && !event.shiftKey) {
+      const top = scrollY;
+      event.preventDefault();
+      location.hash = hit(".tabbar a").hash;
+      scrollTo(0, top);
+    }
     if (hit("a[href]")) follow(event, hit("a[href]"));
     const copy = hit("[data-copy]");
     if (copy) {
@@ -230,29 +238,36 @@
   const repeat = (pause, work) => setTimeout(() => work().finally(() => repeat(pause, work)), pause());
 
   // The style sheet shows the panel of the address' fragment. A log has no height while it is hidden, so it is scrolled now.
-  const markTab = () => {
+  const markTab = (isNewTab = true) => {
     for (const tab of $$(".tabbar a")) {
       const panel = $(tab.hash), isShown = panel.checkVisibility();
       if (isShown) tab.setAttribute("aria-current", "true"); else tab.removeAttribute("aria-current");
-      if (isShown && $("[data-follow]")?.checked !== false) for (const log of $$(".log", panel)) log.scrollTop = log.scrollHeight;
+      if (isShown && isNewTab && $("[data-follow]")?.checked !== false) for (const log of $$(".log", panel)) log.scrollTop = log.scrollHeight;
     }
   };
 
+  // Also runs after each refresh, which may have added a log or reset a tab.
+  const knownLogs = new WeakSet();
+  const enhance = () => {
+    for (const log of $$(".log").filter(log => !knownLogs.has(log))) {
+      knownLogs.add(log);
+      followLog(log);
+      if (log.dataset.log) repeat(() => 1000, async () => log.isConnected && readLog(log));
+    }
+    markTab(Boolean($("[data-follow]")));
+    $("[data-keys-on]").checked = keysOn();
+  };
+
   const start = () => {
-    markTab();
+    enhance();
     addEventListener("load", markTab);
     addEventListener("hashchange", markTab);
     tick();
-    setInterval(tick, 10_000);
-    const keys = $("[data-keys-on]");
-    $$(".log").forEach(followLog);
-    for (const log of $$("[data-log]")) { repeat(() => 1000, () => readLog(log)) }
-    const find = $("[data-find]");
-    find?.addEventListener("input", () => mark(find));
-    if (find?.value) mark(find);
+    setInterval(() => tick(), 10_000);
+    addEventListener("input", ({ target }) => { if (target.matches("[data-find]")) mark(target) });
+    if ($("[data-find]")?.value) mark($("[data-find]"));
     if (document.body.hasAttribute("data-live-page")) repeat(() => $("[data-busy]") ? 1000 : 5000, refresh);
-    keys.checked = keysOn();
-    keys.addEventListener("change", () => store.set("keys", keys.checked ? "on" : "off"));
+    addEventListener("change", ({ target }) => { if (target.matches("[data-keys-on]")) store.set("keys", target.checked ? "on" : "off") });
   };
   if (document.readyState === "loading") addEventListener("DOMContentLoaded", start); else start();
 }

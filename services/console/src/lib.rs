@@ -142,6 +142,7 @@ pub fn pages(settings: ConsoleSettings) -> Pages {
         .merge(serving::static_files(&[
             ("/ui/console.css", include_bytes!("../assets/console.css")),
             ("/ui/console.js", include_bytes!("../assets/console.js")),
+            ("/ui/idiomorph.js", include_bytes!("../assets/idiomorph/idiomorph.min.js")),
             ("/ui/terminal.js", include_bytes!("../assets/terminal.js")),
             ("/ui/invitation.js", include_bytes!("../assets/invitation.js")),
             ("/ui/icon.svg", include_bytes!("../assets/icon.svg")),
