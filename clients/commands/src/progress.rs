@@ -65,6 +65,9 @@ fn show(progress: Progress) {
         Progress::Copying { volume, amount } => {
             METER.with_borrow_mut(|meter| meter.get_or_insert_with(|| Meter::new(volume)).show(amount));
         }
+        Progress::Replaced { ids } => {
+            print::note(format_args!("the former data is kept; `tepui volume restore {ids}` brings it back"));
+        }
         Progress::CopyEnded => METER.set(None),
         Progress::Output { workload, file, lines } => print::note(describe_output(&workload, file, &lines)),
     }

@@ -26,6 +26,10 @@ pub enum Progress {
         amount: String,
     },
     CopyEnded,
+    /// A restore has kept the former data as the copies with these ids, which commas separate.
+    Replaced {
+        ids: String,
+    },
     /// The last lines that a failed task has written to a file.
     Output {
         workload: String,

@@ -82,7 +82,16 @@ impl Marathon {
     }
 
     pub async fn find_app(&self, id: &PathId) -> Result<Option<WithJson<App>>> {
-        let response = self.0.send(Method::GET, &app_path(id), None).await?;
+        self.find_app_at(&app_path(id)).await
+    }
+
+    /// Like [`Marathon::find_app`], with all that a wait needs.
+    pub async fn find_app_with_progress(&self, id: &PathId) -> Result<Option<WithJson<App>>> {
+        self.find_app_at(&format!("{}?embed=app.progress", app_path(id))).await
+    }
+
+    async fn find_app_at(&self, path: &str) -> Result<Option<WithJson<App>>> {
+        let response = self.0.send(Method::GET, path, None).await?;
         if response.status == StatusCode::NOT_FOUND {
             return Ok(None);
         }

@@ -60,6 +60,8 @@ pub struct Report {
     pub lines: VecDeque<String>,
     /// How far a copy has got.
     pub meter: Option<String>,
+    /// The ids of the copies that have the data from before a volume's restore.
+    pub replaced: Option<String>,
     /// Set at the end.
     pub outcome: Option<Result<String, String>>,
 }
@@ -73,6 +75,7 @@ impl Report {
                 format!("{workload}: the end of its {file}:\n    {}", lines.join("\n    "))
             }
             Progress::Copying { volume, amount } => return self.meter = Some(format!("{volume}: {amount}")),
+            Progress::Replaced { ids } => return self.replaced = Some(ids),
             Progress::CopyEnded => return self.meter = None,
         };
         self.lines.extend(text.lines().map(|line| shortened(line, MAX_WIDTH)));

@@ -116,6 +116,7 @@ pub fn pages(settings: ConsoleSettings) -> Pages {
         .route("/ui/volumes", get(pages::volumes::show))
         .route("/ui/backups", get(pages::backups::show).post(pages::backups::take))
         .route("/ui/restore", get(pages::restore::show).post(pages::restore::submit))
+        .route("/ui/undo-restore", get(pages::undo_restore::show).post(pages::undo_restore::submit))
         .route("/ui/images", get(pages::images::show))
         .route("/ui/secrets", get(pages::secrets::show))
         .route("/ui/teams", get(pages::teams::list))

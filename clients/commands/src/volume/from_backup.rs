@@ -19,6 +19,7 @@ use stack::volumes::backup_list::NoBackups;
 use stack::volumes::follow::Interrupted;
 use stack::volumes::restore::{Choice, Restore, choose_companions, note_left_out, warn_of_different_moments};
 use stack::volumes::session::RETRY_INTERVAL;
+use stack::volumes::switch::Requirement;
 use tokio::time::{Instant, sleep};
 
 use super::session::{CommandSession, confirm, with_session};
@@ -38,6 +39,7 @@ pub(super) struct Request<'a> {
     pub is_confirmed: bool,
     /// Whether the other named volumes of the backup's set are restored too.
     pub takes_set: bool,
+    pub requirement: Requirement,
 }
 
 /// A volume that has got the data of a backup.
@@ -266,6 +268,7 @@ async fn restore(
         Box::pin(Restore::in_place(session, jobs, &volumes, &choice, companions, to.clone())).await?;
     let switch = &mut restore.switch;
     Box::pin(images::pull_for(switch)).await?;
+    switch.requirement = request.requirement;
     switch.app.clone_from(&request.app);
     switch.instance = request.instance.map(str::to_owned);
     if volume.path().is_none() || switch.replaces_data() {

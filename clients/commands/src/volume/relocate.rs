@@ -13,7 +13,7 @@ use model::volumes::operations::Source;
 use model::volumes::transfers::Step;
 use serde_json::json;
 use stack::logic::volumes::records::Records;
-use stack::volumes::switch::Switch;
+use stack::volumes::switch::{Requirement, Switch};
 use stack::volumes::users::{group_of, workloads};
 use stack::volumes::{Host, Kind, Volume, follow};
 
@@ -129,7 +129,8 @@ async fn relocate(session: &CommandSession<'_>, target: &str, to: &Host) -> anyh
 
     let sources = group.iter().map(|copy| (copy.reference(), Source::OldCopy)).collect();
     let bytes = group.iter().filter_map(|copy| copy.used_bytes).sum();
-    let switch = Switch::plan(session, session.job_source()?, &volumes, group, to.clone()).await?;
+    let mut switch = Switch::plan(session, session.job_source()?, &volumes, group, to.clone()).await?;
+    switch.requirement = Requirement::AsBefore;
     Box::pin(images::pull_for(&switch)).await?;
     let checked = session.step(&to.id, &first.reference(), Step::CheckRoom { bytes }).await;
     checked.with_context(|| format!("{} can't take the data", visible(&to.name)))?;

@@ -18,7 +18,9 @@ use serde_json::{Value, json};
 use stack::read::trashed::fetch_trash;
 use stack::volumes::handover::{fetch_app, seal_replaced};
 use stack::volumes::listing::fetch_all;
+use stack::volumes::restore::find_replaced;
 use stack::volumes::session::transfer;
+use stack::volumes::switch::Requirement;
 use stack::volumes::{Kind, Volume};
 use wire::query::encode;
 
@@ -64,7 +66,8 @@ pub(super) fn describe(command: Command) -> Command {
         .arg(to_argument())
         .arg(Arg::new("as").long("as").value_name("NAME").help("Restore a backup as a new named volume, and stop nothing"))
         .after_help("The app's instance restarts on the volume's agent. The volumes that it had are kept as replaced. A \
-             directory of Mesos is copied; give several of one task as ID1,ID2.")
+             named volume's replaced copy is swapped with its live data, and a directory of Mesos is copied. Give \
+             several of either as ID1,ID2.")
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
@@ -91,13 +94,25 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let volume = volume_of(matches);
         let backup = backup.unwrap_or("latest");
         let run = if is_for_missing { from_backup::run_for_missing } else { from_backup::run };
-        return run(flags, &Request { volume, backup, to, copy, app, instance, is_confirmed, takes_set });
+        // An app may need several of the missing volumes.
+        let requirement = if is_for_missing { Requirement::None } else { Requirement::Working };
+        return run(
+            flags,
+            &Request { volume, backup, to, copy, app, instance, is_confirmed, takes_set, requirement },
+        );
     }
 
     let earlier = if is_confirmed { Earlier::Replace } else { Earlier::Keep };
     let mut is_changed = true;
     let volume = with_master(flags, async |master| {
         let volumes = fetch_all(&master, &marathon).await?;
+        if app.is_none()
+            && let Some(pairs) = find_replaced(&volumes, volume_of(matches))
+        {
+            Box::pin(swap(flags, &pairs, is_confirmed)).await?;
+            return Ok(pairs[0].0.clone());
+        }
+
         let mut selected =
             Box::pin(directories::find_all(flags, &master, &volumes, volume_of(matches))).await?;
         if selected.is_empty() {
@@ -149,6 +164,16 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         None => format!("{} on {} gets its data back when it is created again", volume.volume, volume.host),
     };
     finish(print::result(as_json, &json!({"restored": volume}), &visible(&text)))
+}
+
+/// Swaps named volumes with the copies that they have replaced.
+async fn swap(flags: &Flags, pairs: &[(&Volume, &Volume)], is_confirmed: bool) -> anyhow::Result<()> {
+    let session = CommandSession::open(flags).await?;
+    let restore =
+        Box::pin(stack::volumes::restore::Restore::of_replaced(&session, session.job_source()?, pairs))
+            .await?;
+    confirm(&restore.switch.consequence(), is_confirmed)?;
+    restore.run().await
 }
 
 /// Refuses a named volume that can't be taken out of the trash. `target` is the name or ID that the user gave.

@@ -136,7 +136,7 @@ fn describe_port_wait(app: &App, cause: &str) -> String {
 }
 
 /// Prints the output of a failed app, and adds its message to `errors`.
-pub(super) async fn report_failure(
+pub(crate) async fn report_failure(
     marathon: &Marathon,
     app: &App,
     target: &Target,

@@ -93,6 +93,14 @@ impl Volume {
         VolumeRef { role: self.role.clone(), name: self.volume.clone() }
     }
 
+    /// Whether this is former data of a named volume, on the same agent.
+    pub fn is_replaced_copy_of(&self, live: &Volume) -> bool {
+        self.is_kept
+            && self.state == VolumeState::Trashed
+            && live.record.is_some()
+            && (&self.volume, &self.agent_id) == (&live.volume, &live.agent_id)
+    }
+
     /// Whether workloads return to this copy.
     pub fn is_bound(&self) -> bool {
         self.record.as_ref().is_none_or(|record| !record.workloads.is_empty())

@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, ensure};
 use client::text::visible;
+use model::overview::VolumeState;
 use model::volumes::backups::BackupStatus;
 use model::volumes::operations::Source;
 use model::volumes::transfers::{Backup, Companion, VolumeRef};
 
 use super::backup_list::BackupList;
 use super::jobs::JobSource;
-use super::session::Session;
-use super::switch::Switch;
+use super::session::{Session, random};
+use super::switch::{Requirement, Switch};
 use super::users::{group_of, workloads};
 use super::{Host, Volume, age};
 use crate::progress;
@@ -128,13 +129,63 @@ impl<'a> Restore<'a> {
             replaced.extend(companion.current(volumes).cloned());
         }
 
-        Ok(Restore { switch: Switch::plan(session, jobs, volumes, replaced, to).await?, parts })
+        let mut switch = Switch::plan(session, jobs, volumes, replaced, to).await?;
+        switch.requirement = Requirement::Working;
+        Ok(Restore { switch, parts })
+    }
+
+    /// Plans to swap named volumes with the copies that [`find_replaced`] has found.
+    pub async fn of_replaced(
+        session: &'a Session,
+        jobs: JobSource,
+        pairs: &[(&Volume, &Volume)],
+    ) -> anyhow::Result<Restore<'a>> {
+        let (_, first) = pairs.first().context("no copy is named")?;
+        let mut parts: Vec<(VolumeRef, Source)> = Vec::new();
+        for (replaced, live) in pairs {
+            live.require_present()?;
+            ensure!(
+                live.agent_id == first.agent_id,
+                "the copies are on several hosts; restore those of each together"
+            );
+            let volume = live.reference();
+            ensure!(parts.iter().all(|(other, _)| *other != volume), "two of the copies are of {volume}");
+            parts.push((
+                volume,
+                Source::Replaced { id: replaced.id.clone(), run: format!("{:016x}", random()?) },
+            ));
+        }
+
+        let to = Host { id: first.agent_id.clone(), name: first.host.clone() };
+        let old = pairs.iter().map(|(_, live)| (*live).clone()).collect();
+        let mut switch = Switch::plan(session, jobs, &session.volumes().await?, old, to).await?;
+        switch.requirement = Requirement::Working;
+        Ok(Restore { switch, parts })
+    }
+
+    /// The names of the volumes that get other data.
+    pub fn names(&self) -> String {
+        visible(&Vec::from_iter(self.parts.iter().map(|(volume, _)| volume.to_string())).join(", "))
     }
 
     /// Carries it out, and waits for the result.
     pub async fn run(self) -> anyhow::Result<()> {
         Box::pin(self.switch.run(self.parts)).await
     }
+}
+
+/// The replaced copies with these ids, which commas separate, each with the volume that has taken its place on its agent.
+/// `volumes` includes the trash.
+pub fn find_replaced<'a>(volumes: &'a [Volume], ids: &str) -> Option<Vec<(&'a Volume, &'a Volume)>> {
+    let find = |id: &str| {
+        let replaced = volumes
+            .iter()
+            .find(|copy| copy.state == VolumeState::Trashed && copy.id.eq_ignore_ascii_case(id))?;
+        let is_live =
+            |live: &&Volume| live.state != VolumeState::Missing && replaced.is_replaced_copy_of(live);
+        Some((replaced, volumes.iter().find(is_live)?))
+    };
+    ids.split(',').map(find).collect()
 }
 
 /// A later volume of the same app, if only the target knows both. Nothing tells whether it has replaced this one.

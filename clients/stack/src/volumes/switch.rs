@@ -1,26 +1,52 @@
 //! Plans a restore, an import or a move: finds its users, and checks that they can run on the destination. The master
 //! then carries it out.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use api::PathId;
 use api::definition::Definition;
 use client::text::visible;
-use client::{Agent, Optional as _};
+use client::{Agent, App, Optional as _};
 use model::overview::VolumeState;
 use model::volumes::operations::{OldCopy, Part, Plan, Source};
 use model::volumes::transfers::{Step, VolumeRef};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::jobs::{JobSource, Jobs};
+use super::listing::fetch_all;
 use super::session::{RETRY_INTERVAL, Session, random, transfer};
 use super::users::{Users, group_of, workloads};
 use super::{Host, Volume, constraints, follow, handover, room};
-use crate::progress;
+use crate::logic::health::verdict::{Demand, Evidence, Verdict, judge};
+use crate::progress::{self, Progress};
 
 /// How long an agent may take to answer, and Marathon to adopt volumes.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long an app must work on other data, as after an update.
+const TRIAL: Duration = Duration::from_secs(5);
+
+/// What the end of a switch requires of the volumes' apps.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Requirement {
+    /// Nothing, since more data may follow. They get some time to start.
+    None,
+    /// Those that worked before work again.
+    AsBefore,
+    /// All work, unless they had ended for good.
+    Working,
+}
+
+impl Requirement {
+    fn applies_to(self, app: &App) -> bool {
+        match self {
+            Requirement::None => false,
+            Requirement::AsBefore => judge(app, Demand::Settled, &Evidence::new(app)) == Verdict::Working,
+            Requirement::Working => app.progress.failed + app.progress.finished == 0,
+        }
+    }
+}
 
 pub struct Switch<'a> {
     pub session: &'a Session,
@@ -32,6 +58,7 @@ pub struct Switch<'a> {
     /// The app and instance that get persistent volumes, if not those that had them.
     pub app: Option<PathId>,
     pub instance: Option<String>,
+    pub requirement: Requirement,
 }
 
 /// The error message for a copy whose agent doesn't respond.
@@ -75,7 +102,8 @@ impl<'a> Switch<'a> {
 
         let users = Users::of(&session.marathon, &old).await?;
         let jobs = Jobs::of(jobs, &old, volumes).await?;
-        let switch = Switch { session, to, old, users, jobs, app: None, instance: None };
+        let requirement = Requirement::None;
+        let switch = Switch { session, to, old, users, jobs, app: None, instance: None, requirement };
         Box::pin(switch.check_destination()).await?;
         Ok(switch)
     }
@@ -143,7 +171,7 @@ impl<'a> Switch<'a> {
 
     /// What the user has to confirm.
     pub fn consequence(&self) -> String {
-        let users: Vec<&str> = self.old.first().into_iter().flat_map(workloads).collect();
+        let users = Vec::from_iter(BTreeSet::from_iter(self.old.iter().flat_map(workloads)));
         let users =
             if users.is_empty() { String::new() } else { format!(" It affects {}.", users.join(", ")) };
         if !self.old.is_empty() && self.old.iter().all(|copy| copy.state == VolumeState::Missing) {
@@ -206,6 +234,9 @@ impl<'a> Switch<'a> {
             room::check(&agent, &self.moved(), &apps)?;
         }
 
+        let required = apps.iter().filter(|app| self.requirement.applies_to(app)).map(|app| app.id.clone());
+        let required = BTreeSet::from_iter(required);
+
         let mut pinned = self.jobs.pinned_elsewhere(&self.to.name).await?;
         for app in apps {
             if api::constraints::pinned_host(&app.constraints).is_some_and(|pin| pin != self.to.name) {
@@ -220,9 +251,44 @@ impl<'a> Switch<'a> {
                 }
             }
             self.await_adoption(&plan).await?;
-            self.users.await_start().await.context("the data is in place, but its apps can't be watched")
+            Box::pin(self.await_users(required)).await
         })
         .await
+    }
+
+    /// Fails if one of the `required` apps doesn't work on the new data.
+    async fn await_users(&self, required: BTreeSet<String>) -> anyhow::Result<()> {
+        let unwatched = "the data is in place, but its apps can't be watched";
+        if self.requirement == Requirement::None {
+            return self.users.await_start().await.context(unwatched);
+        }
+
+        let mut trial = Duration::ZERO;
+        if self.requirement == Requirement::Working {
+            trial = TRIAL;
+            Box::pin(self.report_replaced()).await;
+        }
+        let errors = Box::pin(self.users.await_work(required, trial)).await.context(unwatched)?;
+        ensure!(errors.is_empty(), "the data is in place, but its apps don't work:\n{}", errors.join("\n"));
+        Ok(())
+    }
+
+    /// Names the copies with which the named volumes can be swapped again.
+    async fn report_replaced(&self) {
+        let in_place = |copy: &&Volume| copy.agent_id == self.to.id && copy.state != VolumeState::Missing;
+        let listed = Box::pin(fetch_all(&self.session.master(), &self.session.marathon)).await;
+        let volumes = client::decoration(listed).unwrap_or_default();
+
+        let newest_id = |old: &Volume| {
+            let kept = volumes.iter().filter(|copy| copy.is_replaced_copy_of(old));
+            let newest =
+                kept.max_by(|a, b| a.destroyed.unwrap_or(0.0).total_cmp(&b.destroyed.unwrap_or(0.0)));
+            newest.map(|copy| visible(&copy.id))
+        };
+        let ids = Vec::from_iter(self.old.iter().filter(in_place).filter_map(newest_id));
+        if !ids.is_empty() {
+            progress::report(Progress::Replaced { ids: ids.join(",") });
+        }
     }
 
     /// Waits until Marathon has given the new persistent volumes to their app. Returns at once without a handover.

@@ -1,6 +1,6 @@
 //! The apps and pods that use volumes, and the other volumes that they tie to those.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::PathId;
@@ -11,8 +11,14 @@ use tokio::time::{Instant, sleep};
 
 use super::Volume;
 use super::session::RETRY_INTERVAL;
+use crate::logic::health::status;
+use crate::logic::health::target::{Target, Wait, WaitState};
+use crate::progress::warn;
+use crate::rollout::notes::report_failure;
 
 const START_TIMEOUT: Duration = Duration::from_secs(10);
+/// A database may have to replay its log.
+const WORK_TIMEOUT: Duration = Duration::from_mins(10);
 
 pub struct Users<'a> {
     marathon: &'a Marathon,
@@ -88,7 +94,7 @@ impl<'a> Users<'a> {
     pub async fn fetch(&self) -> anyhow::Result<Vec<WithJson<App>>> {
         let mut apps = Vec::new();
         for id in &self.ids {
-            apps.extend(retry(|| self.marathon.find_app(id)).await?);
+            apps.extend(retry(|| self.marathon.find_app_with_progress(id)).await?);
         }
         Ok(apps)
     }
@@ -100,6 +106,53 @@ impl<'a> Users<'a> {
             sleep(RETRY_INTERVAL).await;
         }
         Ok(())
+    }
+
+    /// Waits until the apps with these ids have worked for `trial`. Returns the errors of those that fail. One that finds no
+    /// agent only gets a warning, since it may wait for another lost volume.
+    pub async fn await_work(&self, ids: BTreeSet<String>, trial: Duration) -> anyhow::Result<Vec<String>> {
+        let began = Instant::now();
+        let mut targets: BTreeMap<String, (Target, Instant)> =
+            ids.into_iter().map(|id| (id, (Target::default(), began))).collect();
+        let mut errors = BTreeMap::new();
+
+        while !targets.is_empty() {
+            let mut pending = BTreeMap::new();
+            for app in self.fetch().await?.iter().filter(|app| app.instances > 0) {
+                let Some((mut target, last_pending)) = targets.remove(&app.id) else { continue };
+                let is_unplaced = app.progress.state == "waiting" || app.progress.is_held;
+                if is_unplaced && began.elapsed() > START_TIMEOUT {
+                    warn(format_args!("{0} doesn't run yet; `tepui app explain {0}` says why", app.id));
+                    continue;
+                }
+
+                let now = Instant::now();
+                let state = if is_unplaced {
+                    WaitState::Pending
+                } else {
+                    target.observe(app, Wait::Works, now.into_std())
+                };
+                let why = match state {
+                    WaitState::Done if now - last_pending >= trial => continue,
+                    WaitState::Failed(why) => why,
+                    WaitState::Pending if now - began > WORK_TIMEOUT => {
+                        format!("it isn't ready: {}", status::progress(app))
+                    }
+                    state => {
+                        let last_pending = if state == WaitState::Done { last_pending } else { now };
+                        pending.insert(app.id.clone(), (target, last_pending));
+                        continue;
+                    }
+                };
+                Box::pin(report_failure(self.marathon, app, &target, &why, &mut errors)).await;
+            }
+
+            targets = pending;
+            if !targets.is_empty() {
+                sleep(RETRY_INTERVAL).await;
+            }
+        }
+        Ok(errors.into_values().collect())
     }
 }
 

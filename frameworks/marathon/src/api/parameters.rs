@@ -99,6 +99,7 @@ fn with(mut embed: Embed, text: &str) -> Embed {
             (embed.tasks, embed.deployments, embed.last_task_failure) = (true, true, true);
         }
         "resolvedImages" => embed.images = true,
+        "progress" => embed.progress = true,
         "pulls" => embed.pulls = true,
         "taskStats" => embed.task_stats = true,
         "readiness" => embed.readiness = true,

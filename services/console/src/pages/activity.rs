@@ -19,6 +19,12 @@ struct ActivityPage<'a> {
     report: Report,
 }
 
+impl ActivityPage<'_> {
+    fn undo_link(&self) -> Option<String> {
+        self.report.replaced.as_ref().map(|ids| super::link("/ui/undo-restore", &[("copies", ids)]))
+    }
+}
+
 pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
     let Some(activity) = request.console.activities.find(&id, &request.logins.name) else {
         let why = "Only the user who began it sees it, on that server, until the server restarts. The stack's history \

@@ -47,6 +47,8 @@ pub mod teams;
 pub mod terminal;
 pub mod token_forms;
 pub mod tokens;
+pub mod undo_restore;
+pub mod user_forms;
 pub mod volumes;
 
 use axum::response::Response;

@@ -43,7 +43,7 @@ pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
     let form = ShortForm {
         nav_item: NavItem::Tokens,
         title: format!("Revoke the {noun} {id}{holder}?"),
-        summary,
+        summary: summary.to_owned(),
         inputs: Vec::new(),
         submit: "Revoke",
         back: "/ui/tokens",

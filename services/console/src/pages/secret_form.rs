@@ -19,7 +19,8 @@ fn form() -> ShortForm {
     ShortForm {
         nav_item: NavItem::Secrets,
         title: "Set a secret".to_owned(),
-        summary: "This replaces a secret at the same path. Instances get the value at their next start.",
+        summary: "This replaces a secret at the same path. Instances get the value at their next start."
+            .to_owned(),
         inputs: vec![
             Input {
                 name: "path",

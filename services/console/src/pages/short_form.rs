@@ -29,7 +29,7 @@ pub struct Input {
 pub struct ShortForm {
     pub nav_item: NavItem,
     pub title: String,
-    pub summary: &'static str,
+    pub summary: String,
     pub inputs: Vec<Input>,
     /// Text of the button.
     pub submit: &'static str,

@@ -101,7 +101,7 @@ impl Purpose {
             Purpose::Invitation => ShortForm {
                 nav_item: NavItem::Users,
                 title: "Invite a user".to_owned(),
-                summary: "You get a link that signs one person in, to the console or the CLI.",
+                summary: "You get a link that signs one person in, to the console or the CLI.".to_owned(),
                 inputs: inputs(ROLES, "Such as 7days. Default: 24 hours."),
                 submit: "Create the invitation",
                 back: "/ui/users",
@@ -109,7 +109,7 @@ impl Purpose {
             Purpose::Ci => ShortForm {
                 nav_item: NavItem::Tokens,
                 title: "Create a CI token".to_owned(),
-                summary: "A CI token lets a pipeline or another program use the cluster.",
+                summary: "A CI token lets a pipeline or another program use the cluster.".to_owned(),
                 inputs: inputs(&ROLES[..3], "Such as 30days. Default: 90 days, or until your login expires."),
                 submit: "Create the token",
                 back: "/ui/tokens",
