@@ -32,6 +32,12 @@ pub struct ReleaseSummary {
     /// Until when a backup may name it, in seconds since the epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backed_up_until: Option<u64>,
+    /// The apps that have served clients well on it. Their later errors have other causes.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub proven_apps: BTreeSet<String>,
+    /// The apps that have failed their clients on it, and never served them well.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub failed_apps: BTreeSet<String>,
 }
 
 /// Names a release outside of its stack's record. Numbers can repeat, so the digest decides.
@@ -52,7 +58,7 @@ impl ReleaseSummary {
 
     /// Whether a rollback returns to it without being given its number.
     pub fn is_trusted(&self) -> bool {
-        self.is_good && !self.is_rolled_back
+        self.is_good && !self.is_rolled_back && self.failed_apps.is_empty()
     }
 }
 

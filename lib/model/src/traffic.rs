@@ -61,6 +61,8 @@ crate::answers! {
         last_failure: String,
         /// Why `tepui status` reports that the app's requests fail; empty if it doesn't.
         failing: String,
+        /// Whether the failures behind that have hit more than one client.
+        has_several_victims: bool,
         /// Capability flag, always set: masters of level 1 read it. Delete it at level 3.
         is_judged: bool,
     }

@@ -84,6 +84,8 @@ pub enum Event {
     GrantsCopy { link: LinkId, copy: Box<security::access::AccessRecord> },
     /// The masters, ZooKeeper servers or gateways have changed.
     ClusterServers(Box<ClusterServers>),
+    /// A gateway has reported the requests of apps.
+    Requests(Vec<model::traffic::AppReport>),
     /// The file of `--whitelist` has changed.
     WhitelistChanged(super::Whitelist),
     /// An agent answered a ping, or reports a changed problem.

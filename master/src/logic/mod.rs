@@ -219,6 +219,7 @@ impl State {
                 networks::isolation::on_servers(self, *servers);
                 dead_hosts::on_servers(self);
             }
+            Event::Requests(reports) => releases::on_requests(self, &reports),
             Event::WhitelistChanged(whitelist) => whitelist::on_changed(self, whitelist),
             Event::Pong { link, problem } => pings::on_pong(self, link, problem),
             Event::HostProblems { link, problems } => problems::on_host_problems(self, link, problems),

@@ -17,6 +17,7 @@ use super::{
     Api, ErrorResponse, HttpRequest, HttpResult, bad_request, empty, is_read, json_response, not_allowed,
     query_of,
 };
+use crate::logic::Event;
 
 pub use history::TrafficHistory;
 
@@ -34,6 +35,9 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: &Caller) -> HttpRes
     let example = r#"{"gateway": "10.0.0.1:8000", "number": 0, "apps": []}"#;
     let report: TrafficReport = api.read_json(request, example).await?;
     lock(&api.traffic).record(Instant::now(), &report);
+    if !report.apps.is_empty() {
+        api.handle.send(Event::Requests(report.apps)).await.map_err(super::stopped)?;
+    }
     Ok(empty(StatusCode::OK))
 }
 

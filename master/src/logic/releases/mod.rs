@@ -4,6 +4,7 @@
 //! Content is written before the record that lists it, and removed after it. A new leader removes what is left of an
 //! interrupted change, or of a leader of an earlier version, which drops the list when it rewrites a record.
 
+mod requests;
 mod room;
 #[cfg(test)]
 mod tests;
@@ -18,6 +19,7 @@ use model::stacks::{Origin, StackRecord, find_other};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+pub(super) use requests::{RequestTallies, on_requests};
 pub(super) use room::limit_problems;
 
 use super::call_error::CallError;

@@ -68,7 +68,7 @@ impl Baseline {
     fn advance(&mut self, totals: Vec<AppTotals>) -> Vec<AppReport> {
         let mut previous = std::mem::take(&mut self.0);
         let mut reports = Vec::new();
-        for AppTotals { path, counts, waiting, last_failure, failing, .. } in totals {
+        for AppTotals { path, counts, waiting, last_failure, failing, has_several_victims, .. } in totals {
             let Some(path) = path else { continue };
             let before =
                 previous.remove(&path).filter(|before| !is_reset(before, &counts)).unwrap_or_default();
@@ -82,6 +82,7 @@ impl Baseline {
                 let mut report = AppReport {
                     path: path.clone(),
                     failing: failing.unwrap_or_default(),
+                    has_several_victims,
                     waiting: u32::try_from(waiting).unwrap_or(u32::MAX),
                     is_judged: true,
                     ..difference(&before, &counts)
@@ -167,6 +168,7 @@ mod tests {
             waiting: 0,
             last_failure: None,
             failing: None,
+            has_several_victims: false,
         }]
     }
 

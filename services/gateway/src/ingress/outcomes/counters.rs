@@ -96,6 +96,8 @@ pub(in crate::ingress) struct AppCounters {
     failures: Mutex<AppFailures>,
     /// The cause of the problem that the monitor has last found.
     failing: Mutex<Option<String>>,
+    /// Whether more than one client has had failures since the app last worked.
+    pub(super) has_several_victims: AtomicBool,
 }
 
 #[derive(Debug, Default)]

@@ -55,6 +55,7 @@ pub(crate) struct AppTotals {
     pub last_failure: Option<LastFailure>,
     /// Why `tepui status` reports that its requests fail. Deploys follow this verdict.
     pub failing: Option<String>,
+    pub has_several_victims: bool,
 }
 
 impl Outcomes {
@@ -69,6 +70,7 @@ impl Outcomes {
                 waiting: counters.waiting(),
                 last_failure: counters.last_failure(),
                 failing: counters.failing(),
+                has_several_victims: counters.has_several_victims.load(std::sync::atomic::Ordering::Relaxed),
             })
         };
         lock(&self.0).iter().filter_map(totals).collect()

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use model::limits::Usage;
 use serving::problems::{Problem, ProblemKind, Subject};
 
-use super::app_errors::{ErrorTracker, Responses};
+use super::app_errors::{ErrorTracker, Errors, Responses};
 use super::failing::{Burst, Sample, Tracker};
 use super::{AppCounters, Cause, MAX_APPS, Outcomes, app_name};
 use crate::ingress::instances::Instance;
@@ -30,6 +31,8 @@ pub(in crate::ingress) struct Monitor {
 struct AppState {
     tracker: Tracker,
     errors: ErrorTracker,
+    /// The failed requests since the app last worked.
+    victims: Errors,
     /// The number of failures that the log has covered.
     logged_failures: u64,
     logged_at: Option<Instant>,
@@ -77,6 +80,11 @@ impl Monitor {
                 others: sample.successes.saturating_sub(errors.count),
                 satisfied_client: counters.satisfied_client(),
             };
+            state.victims.add(errors);
+            for burst in &sample.failures {
+                state.victims.add(Errors { count: burst.count, client: burst.client });
+            }
+
             let has_mostly_errors = state.errors.observe(responses, &sample.instances);
             let unreachable = sample.is_unreachable.then(|| "the ingress can't connect to it".to_owned());
             let problem = match state.tracker.observe(now, sample) {
@@ -84,6 +92,11 @@ impl Monitor {
                 None => has_mostly_errors.then(|| answers_with_errors(app.workload)),
             };
             counters.set_failing(problem.as_ref().map(|problem| problem.cause.clone()).or(unreachable));
+            if problem.is_none() && responses.others > responses.errors.count {
+                state.victims = Errors::default();
+            }
+            let has_several_victims = state.victims.count > 0 && state.victims.client.is_none();
+            counters.has_several_victims.store(has_several_victims, Ordering::Relaxed);
             problems.extend(problem);
 
             if lines < MAX_LINES && state.log_failures(now, &name, &counters) {
