@@ -22,6 +22,7 @@ pub mod project_files;
 pub mod pulls;
 pub mod reachability;
 pub mod release;
+pub mod rollback_target;
 pub mod secret_users;
 pub mod secrets;
 pub mod siblings;

@@ -1,7 +1,7 @@
 //! Returns a stack to an earlier [release](crate::logic::release), also after a failed `apply --rollback`.
 //!
 //! The release takes the place of the files, and passes through the steps of `apply --prune`. Its number is stored in
-//! the stack's settings, so the next rollback resumes one that has not succeeded.
+//! the stack's settings, so the next rollback resumes one that was interrupted.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -27,6 +27,7 @@ use crate::logic::release::{Current, Restored, choice, lost};
 use crate::read::broken;
 use crate::read::planning::Draft;
 use crate::read::release::{fetch_record, require_artifacts};
+use crate::read::rollback_target::{Search, search};
 use crate::{Clients, RESUME_HINT, progress, with_timeout};
 
 /// For the advice after a failed apply, whose cause may be an outage of the servers.
@@ -56,20 +57,12 @@ async fn surviving_release(clients: &Clients, current: &mut Current) -> anyhow::
 /// The newest good release that differs from what runs.
 async fn default_target(clients: &Clients, current: &mut Current) -> anyhow::Result<Restored> {
     let name = current.record.name.clone();
-    let mut skipped = Vec::new();
-    for summary in current.record.releases.clone() {
-        let restored = Box::pin(current.restore(clients, &summary)).await?;
-        if Box::pin(current.runs(clients, &restored)).await? {
-            continue;
+    let Search { target, skipped, .. } = Box::pin(search(clients, current, choice::is_default)).await?;
+    if let Some(restored) = target {
+        if !skipped.is_empty() {
+            progress::note(format_args!("{name}: skipping these releases: {}", choice::list(&skipped)));
         }
-
-        if choice::is_default(&current.record, &summary) {
-            if !skipped.is_empty() {
-                progress::note(format_args!("{name}: skipping these releases: {}", choice::list(&skipped)));
-            }
-            return Ok(restored);
-        }
-        skipped.push(summary);
+        return Ok(restored);
     }
 
     if skipped.is_empty() {
@@ -78,7 +71,7 @@ async fn default_target(clients: &Clients, current: &mut Current) -> anyhow::Res
         );
     }
     bail!(
-        "the other releases of {name} were rolled back or never seen to work: {}; to return to one of them, give its number",
+        "the other releases of {name} have failed, were rolled back, or were never seen to work: {}; to return to one of them, give its number",
         choice::list(&skipped)
     )
 }

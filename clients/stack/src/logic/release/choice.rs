@@ -2,9 +2,11 @@
 
 use anyhow::{Context as _, bail};
 use model::releases::ReleaseSummary;
-use model::stacks::StackRecord;
+use model::stacks::{INTERRUPTED, NOT_FINISHED, StackRecord};
 
-/// The release that the user has named, or else that of an unfinished rollback. `None` leaves the choice open.
+use crate::RESUME_HINT;
+
+/// The release that the user has named, or else that of an interrupted rollback. `None` leaves the choice open.
 pub fn named_target(record: &StackRecord, requested: Option<u64>) -> anyhow::Result<Option<&ReleaseSummary>> {
     let name = &record.name;
     if record.releases.is_empty() {
@@ -17,7 +19,7 @@ pub fn named_target(record: &StackRecord, requested: Option<u64>) -> anyhow::Res
     if record.last_result.is_none() {
         bail!("{name} is down; start it with `tepui compose -p {name} up -d`, and then roll it back");
     }
-    let Some(number) = requested.or(unfinished_target(record)) else { return Ok(None) };
+    let Some(number) = requested.or(interrupted_target(record)) else { return Ok(None) };
     let release = record.releases.iter().find(|release| release.number == number);
     let missing = || format!("{name} has no release {number}; name one of these: {}", list(&record.releases));
     release.map(Some).with_context(missing)
@@ -28,10 +30,19 @@ pub fn unfinished_target(record: &StackRecord) -> Option<u64> {
     if record.last_result.as_ref()?.is_success { None } else { record.settings.rollback_target }
 }
 
+/// The release of a rollback that was interrupted or has timed out, so that nothing speaks against it.
+fn interrupted_target(record: &StackRecord) -> Option<u64> {
+    let message = record.last_result.as_ref()?.message.as_str();
+    let is_interrupted = [NOT_FINISHED, INTERRUPTED].contains(&message) || message.contains(RESUME_HINT);
+    if is_interrupted { unfinished_target(record) } else { None }
+}
+
 /// The number of a release, with a mark unless it is good.
 pub fn label(release: &ReleaseSummary) -> String {
     let mark = if release.is_rolled_back {
         " (rolled back)"
+    } else if !release.failed_apps.is_empty() {
+        " (failed requests)"
     } else if release.is_good {
         ""
     } else {
@@ -51,6 +62,11 @@ pub fn list(releases: &[ReleaseSummary]) -> String {
 /// release is unconfirmed and `failure_action` may have reverted it.
 pub fn release_before_attempt(record: &StackRecord) -> Option<&ReleaseSummary> {
     let last = record.last_result.as_ref()?;
+    // After a failed rollback, the user wants to leave it.
+    if unfinished_target(record).is_some() {
+        return None;
+    }
+
     let good = last_good(record)?;
     let has_failed = !last.is_success && last.release.is_none();
     (has_failed || !record.releases.first()?.is_good).then_some(good)
@@ -71,9 +87,15 @@ pub fn just_left(record: &StackRecord) -> Option<u64> {
     (record.last_result.as_ref()?.is_success && before != target).then_some(before)
 }
 
-/// Whether a rollback without a number may choose this release.
+/// Whether a release has worked, and no rollback has just left it or failed to reach it.
+pub fn is_candidate(record: &StackRecord, release: &ReleaseSummary) -> bool {
+    let is_target = |target: Option<u64>| target == Some(release.number);
+    release.is_trusted() && (is_target(interrupted_target(record)) || !is_target(unfinished_target(record)))
+}
+
+/// Whether `tepui rollback` without a number may choose this release. An immediate second one undoes the first.
 pub fn is_default(record: &StackRecord, release: &ReleaseSummary) -> bool {
-    release.is_trusted() || (release.is_good && just_left(record) == Some(release.number))
+    is_candidate(record, release) || (release.is_good && just_left(record) == Some(release.number))
 }
 
 /// Says how to reach the good release before `number`.
@@ -120,7 +142,13 @@ mod tests {
     }
 
     #[test]
-    fn only_an_unfinished_rollback_is_resumed() {
+    fn only_an_interrupted_rollback_is_resumed() {
+        let failed = json!({"is_success": false, "message": "the rollback to release 1 has failed"});
+        assert_eq!(target(&failed, None), Ok(None));
+        let record: StackRecord = view(&json!({"settings": {"rollback_target": 1}, "last_result": failed}));
+        let is_chosen = |number: u64| is_default(&record, &view(&json!({"number": number, "is_good": true})));
+        assert_eq!([1, 2].map(is_chosen), [false, true]);
+
         let killed = json!({"is_success": false, "message": "not finished"});
         assert_eq!(target(&killed, None), Ok(Some(1)));
         assert_eq!(target(&killed, Some(3)), Ok(Some(3)));
