@@ -98,14 +98,29 @@ pub fn start_change(app: &App) -> Option<Value> {
     Some(scale_change(app, count.parse::<u32>().map_or_else(|_| json!(count), Value::from), None))
 }
 
-/// The body of the POST that stops or starts a scheduled service; none if it is in that state, or another kind of job.
+/// Whether a job of native definitions starts by itself, now and then. Chronos: one without a schedule has `R1/`.
+fn repeats(job: &Value) -> bool {
+    let schedule = job["schedule"].as_str().unwrap_or_default();
+    !["R0/", "R1/"].iter().any(|count| schedule.starts_with(count))
+}
+
+/// The body of the POST that stops or starts a job's schedule; none if it is in that state, or doesn't start by itself. A
+/// native job gets a label, so that a start leaves one off that its definition disables.
 pub fn schedule_change(job: &Value, is_stopped: bool) -> Option<Value> {
     let definition = Definition::of_job(job);
-    if !definition.is_scheduled_service() || definition.is_stopped() == is_stopped {
+    let mut fields = job.as_object()?.clone();
+    if definition.is_scheduled_service() {
+        if definition.is_stopped() == is_stopped {
+            return None;
+        }
+    } else if is_stopped && repeats(job) && job["disabled"] != true {
+        fields.get_mut("labels")?[STOPPED_LABEL] = "true".into();
+    } else if !is_stopped {
+        fields.get_mut("labels")?.as_object_mut()?.remove(STOPPED_LABEL)?;
+    } else {
         return None;
     }
 
-    let mut fields = job.as_object()?.clone();
     // Chronos would take these counters, although a run may have ended since they were read.
     fields.retain(|key, _| !JOB_STATUS_KEYS.contains(&key.as_str()));
     fields.insert("disabled".to_owned(), is_stopped.into());
@@ -148,13 +163,18 @@ mod tests {
     use crate::view;
 
     #[test]
-    fn only_scheduled_services_are_disabled_by_a_stop() {
+    fn a_stop_disables_the_jobs_that_start_by_themselves() {
         let labels = json!({api::labels::SCHEDULED_LABEL: "true"});
         let stopped = schedule_change(&json!({"labels": labels, "successCount": 3}), true).unwrap();
         assert_eq!(stopped, json!({"labels": labels, "disabled": true}));
         assert_eq!(schedule_change(&stopped, true), None);
         assert_eq!(schedule_change(&stopped, false).unwrap()["disabled"], false);
-        assert_eq!(schedule_change(&json!({"schedule": "@daily"}), true), None);
+
+        let native = json!({"schedule": "@daily", "labels": {}, "disabled": false});
+        assert_eq!(schedule_change(&schedule_change(&native, true).unwrap(), false), Some(native));
+        let switched_off = json!({"schedule": "@daily", "labels": {}, "disabled": true});
+        assert_eq!([true, false].map(|stops| schedule_change(&switched_off, stops)), [None, None]);
+        assert_eq!(schedule_change(&json!({"schedule": "R0//P1D", "labels": {}}), true), None);
     }
 
     #[test]

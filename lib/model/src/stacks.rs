@@ -58,6 +58,9 @@ pub struct StackRecord {
     /// The outcomes before `last_result`, newest first. They include deletions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub earlier_results: Vec<StackResult>,
+    /// Its last stops and starts, newest first. Only the master sets them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub steps: Vec<StackResult>,
     /// The host names and paths that the stack keeps while its apps are deleted, as claims. Only the master sets them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub claims: BTreeSet<String>,
@@ -410,6 +413,8 @@ pub enum StackChange {
         /// The outcome in words.
         message: String,
     },
+    /// Adds to [`StackRecord::steps`].
+    RecordStep(String),
     /// Replaces [`StackRecord::restore`].
     KeepRestore(Option<Box<StackRestore>>),
     /// Releases the lease.

@@ -189,6 +189,14 @@ fn archive_result(record: &mut StackRecord) {
     record.earlier_results.truncate(MAX_HISTORY);
 }
 
+fn add_step(record: &mut StackRecord, user: &str, time: f64, message: &str) {
+    let message = message.chars().take(MAX_EARLIER_MESSAGE).collect();
+    let step =
+        StackResult { is_success: true, message, user: user.to_owned(), time, ..StackResult::default() };
+    record.steps.insert(0, step);
+    record.steps.truncate(MAX_HISTORY);
+}
+
 /// Removes the records of a deleted team, except for what leads to its data in host paths.
 pub(super) fn remove_below(state: &mut State, path: &Path) {
     let records = state.stacks.iter().filter(|(name, _)| path.covers(&Path::of(name)));
@@ -297,6 +305,7 @@ fn decide(
             record.last_result = result(is_success, &message, &record.origin, kept_release);
             record.lease = None;
         }
+        StackChange::RecordStep(message) => add_step(&mut record, &user, time, &message),
         StackChange::KeepRestore(restore) => record.restore = restore,
         StackChange::Release => record.lease = None,
         StackChange::MarkPulled(services) => record.settings.pulled.extend(services),

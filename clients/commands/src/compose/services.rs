@@ -148,6 +148,18 @@ pub(super) async fn change(
             Change::Restart(_) => start(clients, scope, &services, Some(&edited)).await?,
         }
 
+        let verb = match kind {
+            Change::Stop | Change::End | Change::Kill(_) => "stopped",
+            Change::Start => "started",
+            Change::Restart(_) => "restarted",
+        };
+        let names = Vec::from_iter(services.names(scope));
+        if !names.is_empty() && release.is_none() {
+            client::decoration(
+                lease.update(StackChange::RecordStep(format!("{verb} {}", names.join(", ")))).await,
+            );
+        }
+
         match release {
             Some(release) => Ok(Box::pin(release.record(clients, &lease)).await),
             None => Ok(StackChange::Release),

@@ -85,10 +85,11 @@ pub fn fail_with(errors: Vec<anyhow::Error>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Stops or starts the scheduled services among these jobs.
+/// Stops or starts the schedules of these jobs.
 pub async fn change_schedules(clients: &Clients, jobs: &[Value], stops: bool) -> anyhow::Result<()> {
     for change in jobs.iter().filter_map(|job| schedule_change(job, stops)) {
-        clients.chronos.send(Method::POST, "/iso8601", Some(&change)).await?;
+        let path = if change["parents"].is_array() { "/dependency" } else { "/iso8601" };
+        clients.chronos.send(Method::POST, path, Some(&change)).await?;
         let state = if stops { "stopped" } else { "runs on its schedule again" };
         progress::note(format_args!("{}: {state}", visible(job_name(&change))));
     }
