@@ -29,36 +29,65 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
     let stack_request: StackRequest = api.read_json(request, example).await?;
     serving::audit::set_target([format!("/{}", stack_request.name)]);
     serving::audit::add_paths([Path::of(&stack_request.name)]);
-    let verb = match &stack_request.change {
-        StackChange::Begin { settings, .. } if settings.rollback_target.is_some() => "begin a rollback of",
-        StackChange::Begin { .. } => "apply",
+    serving::audit::set_summary(summarize(&stack_request));
+
+    if matches!(stack_request.change, StackChange::KeepRelease(_)) {
+        serving::full_disk::require_room()?;
+    }
+
+    let view = api.handle.view().await.map_err(super::stopped)?;
+    let is_routine =
+        is_routine(view.stacks.get(&stack_request.name).map(|record| &**record), &stack_request.change);
+    drop(view);
+
+    let response = operator::operate(api, OperatorAction::Stack(stack_request.into()), caller).await?;
+    serving::audit::set_is_change(!(is_routine && response.status().is_success()));
+    Ok(response)
+}
+
+/// A request in the words of the audit log.
+fn summarize(StackRequest { name, change, .. }: &StackRequest) -> String {
+    let verb = match change {
+        StackChange::Begin { settings, .. } => match settings.rollback_target {
+            Some(number) => return format!("roll the stack /{name} back to release {number}"),
+            None => "apply",
+        },
+        StackChange::KeepRestore(Some(restore)) => {
+            return format!(
+                "begin {} of the stack /{name}, with release {}",
+                restore.title(),
+                restore.release.number
+            );
+        }
+        StackChange::KeepRestore(None) => "give up the restore of",
         StackChange::Finish { .. } | StackChange::RecordFailure(_) => "record the result of",
         StackChange::HoldRelease(_) => "hold a release of",
         StackChange::ConfirmRelease(_) => "confirm a release of",
         StackChange::KeepRelease(_) => "record a release of",
         StackChange::DropReleases => "delete the releases of",
         StackChange::Delete(_) => "delete",
-        StackChange::KeepRestore(_) => "record a restore of",
         StackChange::Seize | StackChange::AcquireForRestore { seizes: true } => "take the lease of",
         _ => "update the record of",
     };
-    serving::audit::set_summary(format!("{verb} the stack /{}", stack_request.name));
+    format!("{verb} the stack /{name}")
+}
 
-    if matches!(stack_request.change, StackChange::KeepRelease(_)) {
-        serving::full_disk::require_room()?;
-    }
-
-    let is_routine = matches!(
-        stack_request.change,
+/// Whether a request only keeps the books of an action that has its entry. It is then audited only if it fails.
+fn is_routine(record: Option<&StackRecord>, change: &StackChange) -> bool {
+    let has_begun = record.and_then(|record| record.lease.as_ref()).is_some_and(|lease| lease.has_begun);
+    match change {
         StackChange::Acquire
-            | StackChange::AcquireForRestore { seizes: false }
-            | StackChange::Renew
-            | StackChange::Release
-    );
-    let response = operator::operate(api, OperatorAction::Stack(stack_request.into()), caller).await?;
-    // Acquiring, renewing or releasing a lease is audited as a change only if it fails.
-    serving::audit::set_is_change(!(is_routine && response.status().is_success()));
-    Ok(response)
+        | StackChange::AcquireForRestore { seizes: false }
+        | StackChange::Renew
+        | StackChange::HoldRelease(_)
+        | StackChange::RecordStep(_)
+        | StackChange::Release => true,
+        StackChange::Begin { .. } | StackChange::KeepRelease(_) | StackChange::Finish { .. } => has_begun,
+        StackChange::KeepRestore(Some(restore)) => record
+            .and_then(StackRecord::unfinished_restore)
+            .is_some_and(|begun| (&begun.moment, begun.is_undo) == (&restore.moment, restore.is_undo)),
+        _ => false,
+    }
 }
 
 /// Answers with the content of a release or, without a number, with what the releases refer to.

@@ -252,7 +252,11 @@ fn require_plan(api: &Api, caller: &Caller, plan: &Plan) -> Result<(), ErrorResp
 
 /// Authorizes and records the plan of a new operation, and wakes the task that runs operations.
 pub(super) async fn begin(api: &Api, plan: Plan, caller: Caller) -> HttpResult {
-    let names = plan.parts.iter().take(MAX_PARTS).map(|part| format!("{} {}", plan.noun(), part.volume));
+    let names = plan.parts.iter().take(MAX_PARTS).map(|part| match &part.source {
+        Source::Backup { id, .. } => format!("{} {} from the backup {id:.8}", plan.noun(), part.volume),
+        Source::Replaced { id, .. } => format!("{} {} from the copy {id:.64}", plan.noun(), part.volume),
+        _ => format!("{} {}", plan.noun(), part.volume),
+    });
     audit::set_target(names);
     audit_plan(&plan);
     require_plan(api, &caller, &plan)?;

@@ -9,18 +9,19 @@ use model::audit::{AuditFilter, AuditMatch, AuditResults, MAX_LIMIT};
 use model::overview::AuditEntry;
 use wire::query::Query;
 
-use super::{Chip, Pager, ROWS, Search, link};
+use super::{Chip, Pager, ROWS, link};
 use crate::frame::{Frame, NavItem, error_page, page};
 use crate::parts::{Look, Status, Time};
 use crate::session::PageRequest;
 use crate::time;
 
-/// Name, label and hint of the fields below the search for words.
-const FIELDS: [[&str; 3]; 4] = [
+/// Name, label and hint of the fields of the search.
+const FIELDS: [[&str; 3]; 5] = [
+    ["q", "Words", "Action, app, backup id"],
     ["user", "User or CI token", ""],
     ["path", "Path", "/team/app"],
     ["since", "Since", "2h or 2026-01-31"],
-    ["until", "Until", "2026-01-31 08:00"],
+    ["until", "Until", "1h or 2026-01-31 08:00"],
 ];
 /// Most notes about missing logs.
 const MAX_NOTES: usize = 20;
@@ -45,7 +46,7 @@ pub struct AuditPage {
     frame: Frame,
     /// Id of the agent whose log is shown; empty for all logs.
     agent: String,
-    search: Search,
+    chips: Vec<Chip>,
     fields: Vec<Field>,
     /// Parameters that the form with the fields keeps.
     kept: Vec<(&'static str, String)>,
@@ -123,15 +124,9 @@ impl AuditPage {
         AuditPage {
             frame,
             agent: value("agent").to_owned(),
-            search: Search {
-                rows: "entries",
-                hint: "Name, address, action, app",
-                text: value("q").to_owned(),
-                kept: values(&["agent", "state", "user", "path", "since", "until"]),
-                chips: [("", "Changes"), ("refused", "Refused"), ("all", "With schedulers")].map(chip).into(),
-            },
+            chips: [("", "Changes"), ("refused", "Refused"), ("all", "With schedulers")].map(chip).into(),
             fields: FIELDS.map(field).into(),
-            kept: values(&["agent", "state", "q"]),
+            kept: values(&["agent", "state"]),
             rows: results.entries.into_iter().skip(offset).map(row).collect(),
             pager: Pager {
                 text: pager_text.to_owned(),
