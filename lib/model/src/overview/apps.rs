@@ -56,6 +56,10 @@ answers! {
         deploying: usize,
         instances: usize,
         running: usize,
+        /// The instances that stopped apps still have.
+        stopping: usize,
+        /// The apps that have no instances, and are to have none.
+        suspended: usize,
     }
 
     struct AppRow {
@@ -67,8 +71,8 @@ answers! {
         /// Its instances have several containers, see Marathon's `/v2/pods`.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         is_pod: bool,
-        /// `unhealthy`, `delayed`, `crashing`, `waiting`, `deploying`, `suspended`, `starting`, `healthy`, `running`
-        /// or [`UNKNOWN_STATE`].
+        /// `unhealthy`, `delayed`, `crashing`, `waiting`, `deploying`, `stopping`, `suspended`, `starting`, `healthy`,
+        /// `running` or [`UNKNOWN_STATE`].
         state: String,
         is_deploying: bool,
         /// Its instances have failed repeatedly in the last minutes, whether or not one runs now.

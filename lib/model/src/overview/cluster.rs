@@ -35,10 +35,19 @@ answers! {
         /// What is kept for replicas, and no task uses now.
         held: Amounts,
         offered: Amounts,
+        /// The part of the agents that take work.
+        working: Room,
         roles: Vec<RoleUsage>,
         fill: Fill,
         away: Vec<AwayAgent>,
         failures: Vec<Task>,
+    }
+
+    struct Room {
+        agents: usize,
+        total: Amounts,
+        used: Amounts,
+        held: Amounts,
     }
 
     struct AgentCounts {

@@ -54,10 +54,21 @@ pub fn overview(about: &ServerInfo, view: &ClientView<'_>, now: Timestamp) -> Cl
         used: used.as_f64(),
         held: Amounts::sum(view.whole.agents.values().flat_map(|agent| agent.holds.values())).as_f64(),
         offered: offered.as_f64(),
+        working: room(view.whole),
         roles: roles.collect(),
         fill: fill(view),
         away: agents::with_problems(view, MAX_PROBLEMS),
         failures: failures(view),
+    }
+}
+
+fn room(view: &View) -> model::overview::Room {
+    let working = || view.agents.values().filter(|agent| agent.takes_work());
+    model::overview::Room {
+        agents: working().count(),
+        total: Amounts::sum(working().map(|agent| &agent.total)).as_f64(),
+        used: Amounts::sum(working().flat_map(|agent| agent.used.values())).as_f64(),
+        held: Amounts::sum(working().flat_map(|agent| agent.holds.values())).as_f64(),
     }
 }
 

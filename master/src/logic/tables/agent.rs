@@ -94,6 +94,12 @@ impl Agent {
     }
 
     /// The resources that nothing uses, including offered and held ones.
+    /// Whether new tasks can start on it now.
+    pub fn takes_work(&self) -> bool {
+        let is_lost = self.silent_since.is_some() || self.is_host_dead;
+        self.is_active() && !is_lost && self.unlisted_since.is_none() && self.reported_problem.is_none()
+    }
+
     pub fn unused(&self) -> Resources {
         let mut unused = self.total.clone();
         self.used.values().for_each(|used| unused.subtract_up_to(&used.allocated_to(None)));

@@ -18,7 +18,7 @@ use super::{Pager, agent_link, agents, link};
 use crate::amounts::number;
 use crate::frame::{Frame, NavItem, error_page, page};
 use crate::instance_names::InstanceNames;
-use crate::parts::{Status, Time, UsageBar};
+use crate::parts::{Look, Status, Time, UsageBar};
 use crate::prose::Prose;
 use crate::session::PageRequest;
 use crate::time;
@@ -89,8 +89,7 @@ pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
         AgentPage { reserved, volumes, ..AgentPage::new(frame, agent, &tasks, containers, time::now()) };
 
     for problem in problems {
-        // The page's status already says why the agent itself is down or not ready.
-        if problem.agent_id.as_ref() == Some(&id) && problem.subject.noun != "agent" && !problem.is_advice() {
+        if problem.agent_id.as_ref() == Some(&id) && !problem.is_advice() {
             let text = Prose::of_problem(&problem, &agent_page.frame.roles);
             agent_page.problems.push((problem.subject, text));
         }
@@ -105,7 +104,13 @@ pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
 
     if agent_page.maintenance == "moving" {
         match fetch_moves(&request, &id).await {
-            Ok(moves) => agent_page.moves = moves.instances,
+            Ok(moves) => {
+                if let Some(waiting) = moves.instances.iter().find(|instance| instance.state != "moving") {
+                    agent_page.status =
+                        Status::new(Look::Warn, format!("The drain waits for {}", waiting.app));
+                }
+                agent_page.moves = moves.instances;
+            }
             Err(why) => {
                 agent_page.frame.add_missing("The instances to move can't be shown", &why);
             }

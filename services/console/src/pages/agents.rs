@@ -165,8 +165,8 @@ pub async fn silent(request: &PageRequest) -> Vec<String> {
 /// The state of an agent.
 pub fn status(agent: &Agent, now: f64) -> Status {
     let maintenance = agent.maintenance.as_deref().map(|state| match state {
-        "moving" => (Look::Run, "Draining, apps move away"),
-        "draining" => (Look::Run, "Draining, tasks are killed"),
+        "moving" => (Look::Wait, "Draining, apps move away"),
+        "draining" => (Look::Wait, "Draining, tasks are killed"),
         "drained" => (Look::Off, "Drained"),
         _ => (Look::Off, "Deactivated"),
     });

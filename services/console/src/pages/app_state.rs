@@ -33,6 +33,7 @@ pub fn status(app: &AppRow, now: f64) -> Status {
         "delayed" => Status::new(Look::Warn, "Delayed after failures"),
         "waiting" => Status::new(Look::Wait, format!("Waiting, {}", time::words(now - app.since))),
         "deploying" => Status::new(Look::Run, "Deploying"),
+        "stopping" => Status::new(Look::Run, "Stopping"),
         "starting" => Status::new(Look::Run, "Starting"),
         "suspended" => Status::new(Look::Off, "Suspended"),
         REQUESTS_FAILING => Status::new(Look::Bad, "Requests failing"),

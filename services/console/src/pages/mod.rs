@@ -40,6 +40,7 @@ mod short_form;
 pub mod sign_in;
 pub mod stack_actions;
 mod stack_details;
+mod stack_hosts;
 pub mod stack_restore;
 pub mod stacks;
 pub mod task;

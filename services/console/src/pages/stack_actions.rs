@@ -8,7 +8,8 @@ use client::delegated::RequestError;
 use client::stack_apps::{change_pod, refuse_start, schedule_change, start_change, stop_change};
 use http::Method;
 use model::overview::STACK_LABEL;
-use serde_json::Value;
+use model::stacks::{StackChange, StackRequest};
+use serde_json::{Value, json};
 use stack::rollout::create::CREATED_LABEL;
 use wire::query::Query;
 
@@ -17,12 +18,41 @@ use super::{stack_details, stack_link};
 use crate::frame::{NavItem, change_error, go_to};
 use crate::session::PageRequest;
 
-/// Restarts, stops or starts each app of a stack. Refuses while another command is changing the stack.
+/// Makes a change under the stack's lease, and adds it to the history.
+async fn change_stack(request: &PageRequest, stack: &str, action: &str) -> Result<(), RequestError> {
+    let step = match action {
+        "restart" => "restarted",
+        "stop" => "stopped",
+        "start" => "started",
+        _ => return Err(super::unknown_action()),
+    };
+
+    let master = request.master();
+    let lease = format!("console-{}", crate::time::now());
+    let send = async |change: StackChange| {
+        let body = json!(StackRequest { name: stack.to_owned(), lease: lease.clone(), change });
+        master.change(Method::POST, "/stacks", Some(&body)).await.map(drop)
+    };
+    // A stack of labelled apps has no record, and may have a name that the user has no role for.
+    if stack_details::record(request, stack).await.is_none() {
+        return change_apps(request, stack, action).await;
+    }
+
+    send(StackChange::Acquire).await?;
+    let result = change_apps(request, stack, action).await;
+    if result.is_ok() {
+        client::decoration(send(StackChange::RecordStep(step.to_owned())).await);
+    }
+    // The lease also ends by itself.
+    client::decoration(send(StackChange::Release).await);
+    result
+}
+
+/// Restarts, stops or starts each app of a stack, and its schedules.
 async fn change_apps(request: &PageRequest, stack: &str, action: &str) -> Result<(), RequestError> {
     let marathon = request.marathon()?;
-    if let Some(user) = stack_details::Details::read(request, stack, &[]).await.changed_by {
-        let why = format!("{user} is changing this stack. Try again when that command has finished.");
-        return Err(RequestError::Refused(http::StatusCode::CONFLICT, why));
+    if action == "stop" {
+        change_schedules(request, stack, true).await?;
     }
 
     let apps = stack_details::apps(request, stack).await?;
@@ -49,8 +79,7 @@ async fn change_apps(request: &PageRequest, stack: &str, action: &str) -> Result
                 continue;
             }
             "stop" => stop_change(&app),
-            "start" => start_change(&app),
-            _ => return Err(super::unknown_action()),
+            _ => start_change(&app),
         };
         let Some(mut change) = change else { continue };
 
@@ -61,8 +90,8 @@ async fn change_apps(request: &PageRequest, stack: &str, action: &str) -> Result
         marathon.change(Method::PUT, &format!("{path}?force=true&awaitPorts=true"), Some(&change)).await?;
     }
 
-    if matches!(action, "stop" | "start") {
-        change_schedules(request, stack, action == "stop").await?;
+    if action == "start" {
+        change_schedules(request, stack, false).await?;
     }
     Ok(())
 }
@@ -75,12 +104,13 @@ async fn jobs(request: &PageRequest, stack: &str) -> Result<Vec<Value>, RequestE
     Ok(jobs)
 }
 
-/// Stops or starts the scheduled services of a stack.
+/// Stops or starts the schedules of a stack's jobs. A stop also kills their runs.
 async fn change_schedules(request: &PageRequest, stack: &str, stops: bool) -> Result<(), RequestError> {
     for job in &jobs(request, stack).await? {
         let chronos = request.chronos()?;
-        let Some(change) = schedule_change(job, stops) else { continue };
-        chronos.change(Method::POST, "/v1/scheduler/iso8601", Some(&change)).await?;
+        if let Some(change) = schedule_change(job, stops) {
+            chronos.change(Method::POST, super::job::save_path(&change), Some(&change)).await?;
+        }
         if stops {
             let path = format!("/v1/scheduler/task/kill/{}", client::escape(Definition::of_job(job).id()));
             chronos.change(Method::DELETE, &path, None).await?;
@@ -91,7 +121,7 @@ async fn change_schedules(request: &PageRequest, stack: &str, stops: bool) -> Re
 
 pub async fn act(request: PageRequest, Path(name): Path<String>, body: Bytes) -> Response {
     let form = Query::parse(&String::from_utf8_lossy(&body));
-    match change_apps(&request, &name, form.get("action").unwrap_or_default()).await {
+    match change_stack(&request, &name, form.get("action").unwrap_or_default()).await {
         Ok(()) => go_to(&stack_link(&name)),
         Err(why) => change_error(&request, NavItem::Stacks, &why),
     }

@@ -13,6 +13,7 @@ use model::releases::ReleaseSummary;
 use model::stack_restores::StackRestore;
 use model::stacks::{StackList, StackRecord, StackResult};
 use model::text::shell_word;
+use stack::read::rollback_target::Standing;
 
 use super::app_log::{self, MAX_TASKS, MergedLog};
 use super::service_names::ServiceNames;
@@ -21,6 +22,7 @@ use crate::activities::Refusal;
 use crate::instance_names::InstanceNames;
 use crate::roles::Roles;
 use crate::session::PageRequest;
+use crate::user_servers::UserServers;
 
 /// Maximum number of apps whose addresses are requested at the same time.
 const MAX_PARALLEL: usize = 20;
@@ -28,10 +30,14 @@ const MAX_PARALLEL: usize = 20;
 pub struct Details {
     pub ports: Vec<PortRow>,
     pub urls: Vec<UrlRow>,
+    pub waits: Vec<super::stack_hosts::HostWait>,
     /// The last deployed first.
     pub releases: Vec<ReleaseSummary>,
     /// Newest first.
     pub history: Vec<StackResult>,
+    steps: Vec<StackResult>,
+    /// `None` if it is unknown.
+    pub standing: Option<Standing>,
     /// The user whose command is changing the stack.
     pub changed_by: Option<String>,
     /// The restore that is unfinished, or that was the last change.
@@ -114,9 +120,14 @@ impl Details {
             ports,
             restore: record.restore.as_deref().cloned().filter(is_current),
             urls: Vec::new(),
+            waits: Vec::new(),
             names: ServiceNames::new(record),
             releases: record.releases.clone(),
             history: history(record, apps),
+            steps: record.steps.clone(),
+            standing: record
+                .running_release()
+                .map(|release| Standing { running: Some(release.number), target: None }),
             changed_by: record
                 .lease
                 .as_ref()
@@ -130,19 +141,34 @@ impl Details {
         self.restore.as_ref().is_some_and(|restore| !restore.is_finished)
     }
 
-    /// Whether the last command has deployed the newest release, instead of failing on its way to something else.
-    pub fn runs_newest(&self) -> bool {
-        self.history.first().is_some_and(|result| result.is_success)
+    /// Whether a release is known to run.
+    pub fn runs(&self, release: &ReleaseSummary) -> bool {
+        self.standing.is_some_and(|standing| standing.running == Some(release.number))
     }
 
-    /// Whether a good release may differ from what runs, so that a rollback needs no number.
-    pub fn has_rollback_target(&self) -> bool {
-        self.releases.iter().skip(usize::from(self.runs_newest())).any(|release| release.is_trusted())
+    pub fn runs_no_release(&self) -> bool {
+        self.changed_by.is_none() && self.standing.is_some_and(|standing| standing.running.is_none())
     }
 
-    pub async fn read(request: &PageRequest, stack: &str, apps: &[WithJson<App>]) -> Details {
-        Details::new(apps, &record(request, stack).await.unwrap_or_default())
+    /// The release of the button for a rollback.
+    pub fn rollback_target(&self) -> Option<u64> {
+        self.standing?.target
     }
+
+    /// The results of deploys, with the stops and starts between them, newest first.
+    pub fn all_changes(&self) -> Vec<&StackResult> {
+        let mut changes = Vec::from_iter(self.history.iter().chain(&self.steps));
+        changes.sort_by(|a, b| b.time.total_cmp(&a.time));
+        changes
+    }
+}
+
+/// Compares a stack with its releases, which only its editors may read.
+pub async fn standing(request: &PageRequest, record: &StackRecord) -> Result<Standing, RequestError> {
+    let servers = UserServers::of(request)?;
+    let record = record.clone();
+    let work = async move || Box::pin(Standing::fetch(&servers.clients().await?, record)).await;
+    Ok(request.console.activities.preview(work).await?.0)
 }
 
 pub async fn require_editor(request: &PageRequest, stack: &str) -> Result<(), RequestError> {
@@ -239,26 +265,4 @@ async fn last_run(request: &PageRequest, framework: &str, job: &str) -> Option<(
     let history: WithJson<History> = request.chronos().ok()?.get(&path).await.ok()?;
     let task = history.runs.iter().find_map(|run| run.task.as_ref())?;
     Some((job.to_owned(), app_log::locate(framework, &App::default(), &task.id, &task.agent)))
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn a_rollback_without_a_number_needs_a_good_release_that_does_not_run() {
-        for (good, is_success, expected) in
-            [(1, true, true), (2, true, false), (2, false, true), (0, false, false)]
-        {
-            let releases = [2, 1].map(|number| json!({"number": number, "is_good": number == good}));
-            let details = Details {
-                releases: serde_json::from_value(json!(releases)).unwrap(),
-                history: vec![StackResult { is_success, ..StackResult::default() }],
-                ..Details::new(&[], &StackRecord::default())
-            };
-            assert_eq!(details.has_rollback_target(), expected, "{good} {is_success}");
-        }
-    }
 }

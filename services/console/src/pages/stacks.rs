@@ -17,8 +17,8 @@ use super::app_state::{self, ticks};
 use super::stack_details::{self, Details};
 use super::stack_restore::{resume_link, undo_link};
 use super::{
-    Pager, ROWS, app_link, app_problems, backups_link, job_link, jobs, link, moments_link, rollback_link,
-    stack_link,
+    Pager, ROWS, agent_link, app_link, app_problems, backups_link, job_link, jobs, link, moments_link,
+    rollback_link, stack_link,
 };
 use crate::amounts::{count, counted, megabytes, number};
 use crate::frame::{Frame, NavItem, error_page, page};
@@ -54,12 +54,31 @@ impl Summary {
         by_stack
     }
 
+    /// How many instances run, as a sentence.
+    fn instances(&self) -> String {
+        let StackCounts { instances, running, stopping, .. } = self.apps;
+        let mut sentences = Vec::new();
+        if instances > 0 {
+            sentences.push(format!(
+                "{} of {} run.",
+                count(running),
+                counted(instances, "instance", "instances")
+            ));
+        }
+        if stopping > 0 {
+            sentences.push(format!("{} yet to end.", counted(stopping, "instance has", "instances have")));
+        }
+        sentences.join(" ")
+    }
+
     pub fn status(&self) -> Status {
         match self.apps.attention + self.jobs.attention {
             0 if self.fails_requests => Status::new(Look::Bad, "Requests failing"),
             0 if self.apps.deploying > 0 => Status::new(Look::Run, "Deploying"),
+            0 if self.apps.stopping > 0 => Status::new(Look::Run, "Stopping"),
+            0 if self.apps.instances == 0 && self.apps.suspended > 0 => Status::new(Look::Off, "Stopped"),
             0 if self.apps.all == 0 => Status::new(Look::Off, "No apps"),
-            // All apps are suspended or have finished.
+            // All apps have finished.
             0 if self.apps.instances == 0 => Status::new(Look::Off, "Not running"),
             0 if self.apps.running < self.apps.instances => Status::new(Look::Run, "Starting"),
             0 => Status::new(Look::Ok, "Running"),
@@ -147,18 +166,6 @@ impl StackPage {
         prose::command(&format!("tepui {verb} -p {}", shell_word(&self.frame.title)))
     }
 
-    /// Names the release, since a rollback without a number may undo the last one.
-    fn last_good_link(&self) -> String {
-        let has_rejected = self.details.releases.get(1).is_some_and(|release| release.is_rolled_back);
-        let good = self.details.releases.iter().skip(1).find(|release| release.is_trusted());
-        let number = if has_rejected && self.details.runs_newest() {
-            good.map(|release| release.number)
-        } else {
-            None
-        };
-        rollback_link(&self.frame.title, number)
-    }
-
     /// The number of members that are not listed.
     fn unlisted(&self) -> usize {
         let Members { apps, jobs } = &self.members;
@@ -207,8 +214,21 @@ async fn read(request: &PageRequest, name: &str) -> Result<StackPage, RequestErr
     let summary = summary.unwrap_or_default();
     let apps = stack_details::apps(request, name).await?;
     let record = record.unwrap_or_default();
-    let volumes = volumes_of(&frame.optional_part("The volumes", volumes), &record, &members.apps);
+    let volumes = frame.optional_part("The volumes", volumes);
     let mut details = Details::new(&apps, &record);
+    details.waits = super::stack_hosts::find_waits(&apps, &volumes, &problems, &frame.roles);
+    let volumes = volumes_of(&volumes, &record, &members.apps);
+    if frame.roles.may_edit(name)
+        && details.changed_by.is_none()
+        && record.last_result.is_some()
+        && !record.releases.is_empty()
+    {
+        match Box::pin(stack_details::standing(request, &record)).await {
+            Ok(standing) => details.standing = Some(standing),
+            Err(why) => frame.add_missing("The release to roll back to is unknown", &why),
+        }
+    }
+
     let ids: Vec<&str> = apps.iter().map(|app| app.id.as_str()).collect();
     match Box::pin(stack_details::urls(request, &ids)).await {
         Ok(urls) => details.urls = urls,

@@ -22,6 +22,8 @@ fn needs_attention(app: &AppRow) -> bool {
 }
 
 /// Whether an app is in a state of a query: `attention`, `deploying`, the name of a state, or empty for all.
+const STOPPING: &str = "stopping";
+
 fn has_state(app: &AppRow, state: &str) -> bool {
     match state {
         "" => true,
@@ -38,7 +40,13 @@ fn count_by_stack(view: &View, apps: &[&AppRow]) -> BTreeMap<String, StackCounts
         let counts = stacks.entry(app.stack.clone()).or_default();
         counts.all += 1;
         counts.attention += usize::from(needs_attention(app));
-        counts.deploying += usize::from(app.is_deploying);
+        counts.suspended += usize::from(app.state == "suspended");
+        if app.state == STOPPING {
+            counts.stopping += view.counted_instances(&PathId::new(&app.id)).count();
+        } else {
+            counts.deploying += usize::from(app.is_deploying);
+        }
+
         let succeeded =
             view.run_spec(&PathId::new(&app.id)).map_or(0, |(state, _)| state.record.exits.succeeded());
         let instances = app.instances.saturating_sub(succeeded);
@@ -132,6 +140,7 @@ impl View {
         let on_silent_agents = self.silent_hosts(id, silent).len();
         let state = match self.app_state(now, id, app, goal, &counts) {
             "running" | "healthy" if on_silent_agents > 0 => UNKNOWN_STATE,
+            "deploying" if goal.count.number() == Some(0) => STOPPING,
             state => state,
         };
 

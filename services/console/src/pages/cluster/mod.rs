@@ -152,6 +152,13 @@ impl<'a> ClusterPage<'a> {
         prose::command(&format!("tepui agent --master={}", model::text::shell_word(&self.cluster.address)))
     }
 
+    /// The number of agents that the totals leave out.
+    fn idle_agents(&self) -> usize {
+        let agents = &self.cluster.agents;
+        (agents.active + agents.disconnected + agents.recovered + agents.unreachable)
+            .saturating_sub(self.cluster.working.agents)
+    }
+
     pub fn new(
         mut frame: Frame,
         cluster: &'a Cluster,
@@ -264,12 +271,15 @@ fn capacity(
     amount_of: impl Fn(&Amounts) -> f64,
     display: impl Fn(f64) -> String,
 ) -> Option<Capacity> {
-    let total = amount_of(&cluster.total);
-    let used = amount_of(&cluster.used);
-    let held = amount_of(&cluster.held);
+    let total = amount_of(&cluster.working.total);
+    let used = amount_of(&cluster.working.used);
+    let held = amount_of(&cluster.working.held);
     let holds = if held > 0.0 { format!("{} held, ", display(held)) } else { String::new() };
-    let roles = cluster.roles.iter().enumerate().map(|(at, role)| (colour(at), amount_of(&role.used)));
-    (total > 0.0).then(|| Capacity {
+    // The roles' amounts include the other agents.
+    let scale = share(used, amount_of(&cluster.used));
+    let roles =
+        cluster.roles.iter().enumerate().map(|(at, role)| (colour(at), amount_of(&role.used) * scale));
+    (amount_of(&cluster.total) > 0.0).then(|| Capacity {
         name,
         used: format!("{} of {} requested", display(used), display(total)),
         free: format!("{holds}{} left for new tasks", display((total - used - held).max(0.0))),
