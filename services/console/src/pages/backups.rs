@@ -118,6 +118,10 @@ struct Listing {
 }
 
 impl BackupsPage {
+    fn schedule_link(&self) -> String {
+        link("/ui/schedule", &[("path", &access_path(&self.listing.volume))])
+    }
+
     fn may_edit(&self) -> bool {
         self.frame.roles.may_edit(&access_path(&self.listing.volume))
     }

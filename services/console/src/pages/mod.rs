@@ -33,6 +33,7 @@ mod review;
 pub mod revoke;
 pub mod roles;
 pub mod rollback;
+pub mod schedule_form;
 pub mod secret_form;
 pub mod secrets;
 mod service_names;

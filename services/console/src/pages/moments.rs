@@ -93,13 +93,8 @@ struct MomentsPage<'a> {
 }
 
 impl MomentsPage<'_> {
-    /// How to set a schedule, if a volume has none.
-    fn schedule_advice(&self) -> Option<String> {
-        if self.listing.schedules.iter().all(|(_, schedule)| schedule.is_some()) {
-            return None;
-        }
-        let path = format!("/{}", self.name);
-        Some(format!("To set a schedule, use `tepui volume schedule {} --every=1h`.", shell_word(&path)))
+    fn schedule_link(&self) -> String {
+        super::link("/ui/schedule", &[("path", &format!("/{}", self.name)), ("stack", self.name)])
     }
 }
 

@@ -11,6 +11,10 @@ use crate::parts::{Look, Status};
 use crate::roles::Roles;
 use crate::session::PageRequest;
 
+/// The last two are for admins, and for those of the whole cluster.
+const USER_COLUMNS: &[&str] =
+    &["Name", "Teams", "Roles", "Logins", "Invitations", "CI tokens", "Role", "User"];
+
 pub async fn fetch(request: &PageRequest) -> Result<TokenList, RequestError> {
     Box::pin(TokenList::fetch(&request.master(), request.cluster().as_ref())).await
 }
@@ -82,6 +86,10 @@ pub async fn users(request: PageRequest) -> Response {
         Err(why) => return error_page(&request, NavItem::Users, "list of users", &why),
     };
 
+    let roles = Roles::load(&request).await;
+    let actions = usize::from(roles.may_administer_some()) + usize::from(roles.is_admin());
+    let columns = &USER_COLUMNS[..USER_COLUMNS.len() - 2 + actions];
+
     let mut remarks = Vec::new();
     if users.iter().any(|user| user.counts_text().iter().any(|count| count == "?")) {
         remarks.push("A ? stands for tokens that you may not see.".to_owned());
@@ -98,15 +106,20 @@ pub async fn users(request: PageRequest) -> Response {
             href: "/ui/invite",
             is_allowed: Roles::may_administer_some,
         }),
-        columns: &["Name", "Teams", "Roles", "Logins", "Invitations", "CI tokens"],
-        rows: users.iter().map(user_row).collect(),
+        columns,
+        rows: users.iter().map(|user| user_cells(user).take(columns.len()).collect()).collect(),
         remarks,
         ..List::default()
     };
     list.show(&request).await
 }
 
-fn user_row(user: &UserRow) -> Vec<Cell> {
+fn user_cells(user: &UserRow) -> impl Iterator<Item = Cell> {
     let texts = [user.name.clone(), joined(&user.teams), joined(user.roles_text())];
-    texts.into_iter().chain(user.counts_text()).map(Cell::text).collect()
+    let name = wire::query::encode(&user.name);
+    let actions = [
+        Cell::link("Change", format!("/ui/role/{name}")),
+        Cell::link("Remove", format!("/ui/remove-user/{name}")),
+    ];
+    texts.into_iter().chain(user.counts_text()).map(Cell::text).chain(actions)
 }

@@ -1,0 +1,124 @@
+//! `/ui/role/{name}` and `/ui/remove-user/{name}`: what `tepui access grant`, `access revoke` and `user remove` do.
+
+use axum::extract::Path;
+use axum::response::Response;
+use bytes::Bytes;
+use client::tokens::JOIN_TOKENS;
+use http::Method;
+use security::access::{self, AccessChange, AccessRecord, Grant, Who};
+use serde_json::json;
+use wire::query::{Query, encode};
+
+use super::short_form::{Input, Kind, ShortForm, invalid, needs_role};
+use super::tokens;
+use crate::frame::{NavItem, error_page, go_to};
+use crate::roles::Roles;
+use crate::session::PageRequest;
+
+const USERS: &str = "/ui/users";
+const ROLES: &[(&str, &str)] = &[
+    ("view", "view: read workloads and logs"),
+    ("edit", "edit: also deploy and set secrets"),
+    ("admin", "admin: also grant roles"),
+    ("", "None: revoke the role at this path"),
+];
+
+fn role_form(name: &str) -> ShortForm {
+    let hint =
+        "A team such as /shop, or / for the whole cluster. There, edit gives root access to the agents.";
+    ShortForm {
+        nav_item: NavItem::Users,
+        title: format!("Change a role of {name}"),
+        summary:
+            "It replaces the user's own role at that path. Roles at other paths, and those of teams, stay."
+                .to_owned(),
+        inputs: vec![
+            Input { name: "role", label: "Role", kind: Kind::Choice(ROLES), hint: "" },
+            Input { name: "path", label: "Path", kind: Kind::Required, hint },
+        ],
+        submit: "Change the role",
+        back: USERS,
+    }
+}
+
+/// Shows the form with the user's first own role.
+pub async fn role(request: PageRequest, Path(name): Path<String>) -> Response {
+    let record = if Roles::load(&request).await.may_administer_some() {
+        request.master().get::<AccessRecord>("/access").await
+    } else {
+        Err(needs_role("admin"))
+    };
+    let record = match record {
+        Ok(record) => record,
+        Err(why) => return error_page(&request, NavItem::Users, "form", &why),
+    };
+
+    let first = record.rows.iter().find(|grant| grant.who == Who::Name(name.clone()));
+    let values = first.map_or("role=view".to_owned(), |grant| {
+        format!("role={}&path={}", grant.role, encode(grant.path.as_str()))
+    });
+    role_form(&name).show(&request, &Query::parse(&values), None).await
+}
+
+pub async fn change_role(request: PageRequest, Path(name): Path<String>, body: Bytes) -> Response {
+    let values = Query::parse(&String::from_utf8_lossy(&body));
+    let change = async {
+        let value = |name| values.get(name).map(str::trim).filter(|text| !text.is_empty());
+        let path = value("path").ok_or_else(|| invalid("the path is empty; the whole cluster is /"))?;
+        let path = access::Path::parse(path).map_err(invalid)?;
+
+        let who = Who::Name(name.clone());
+        let change = match value("role") {
+            Some(role) => AccessChange::Grant(Grant { who, role: role.parse().map_err(invalid)?, path }),
+            None => AccessChange::Revoke { who, path },
+        };
+        request.master().change(Method::POST, "/access", Some(&json!(change))).await
+    };
+    match change.await {
+        Ok(_) => go_to(USERS),
+        Err(why) => role_form(&name).show(&request, &values, Some(why)).await,
+    }
+}
+
+fn removal_form(name: &str) -> ShortForm {
+    let summary = "The user loses all roles, logins and invitations. Tokens that the user has created are suspended \
+                   until an admin takes them over. With SSO, also remove the user at your provider.";
+    ShortForm {
+        nav_item: NavItem::Users,
+        title: format!("Remove {name} from the cluster?"),
+        summary: summary.to_owned(),
+        inputs: Vec::new(),
+        submit: "Remove the user",
+        back: USERS,
+    }
+}
+
+pub async fn removal(request: PageRequest, Path(name): Path<String>) -> Response {
+    if !Roles::load(&request).await.is_admin() {
+        return error_page(&request, NavItem::Users, "form", &needs_role("admin for the whole cluster"));
+    }
+    removal_form(&name).show(&request, &Query::parse(""), None).await
+}
+
+pub async fn remove(request: PageRequest, Path(name): Path<String>) -> Response {
+    let removal = async {
+        let mut tokens = tokens::fetch(&request).await?.tokens;
+        tokens.retain(|token| token.is_of(&name));
+        if tokens.iter().any(|token| token.is_current) {
+            return Err(invalid("you are signed in as this user; ask another admin"));
+        }
+
+        let change = json!(AccessChange::RemoveUser { name: name.clone() });
+        request.master().change(Method::POST, "/access", Some(&change)).await?;
+        if let Some(cluster) = request.cluster() {
+            for token in tokens.iter().filter(|token| token.is_join_token()) {
+                cluster.change(Method::DELETE, &format!("{JOIN_TOKENS}/{}", token.id), None).await?;
+            }
+        }
+        Ok(())
+    };
+    match removal.await {
+        Ok(()) => go_to(USERS),
+        Err(why) => removal_form(&name).show(&request, &Query::parse(""), Some(why)).await,
+    }
+}
