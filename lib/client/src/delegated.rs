@@ -227,8 +227,9 @@ fn message(response: &HttpResponse) -> String {
 
 /// The text of a header such as `Warning: 299 - "text"`, which Marathon adds to some successful responses.
 pub fn warning_of(response: &HttpResponse) -> Option<String> {
-    let header = String::from_utf8_lossy(response.headers.get(WARNING)?.as_bytes()).into_owned();
-    Some(warning_text(&header).to_owned())
+    let headers = response.headers.get_all(WARNING).into_iter();
+    let texts = headers.map(|header| warning_text(&String::from_utf8_lossy(header.as_bytes())).to_owned());
+    texts.reduce(|all, next| format!("{}. {next}", all.trim_end_matches('.')))
 }
 
 #[cfg(test)]

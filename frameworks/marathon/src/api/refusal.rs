@@ -140,7 +140,8 @@ impl From<RequestError> for Refusal {
             }
             RequestError::PathTaken(id) => {
                 let why = format!(
-                    "{id} is already the path of an app, a pod or a group, or is below an app or a pod"
+                    "{id} is already the path of an app, a pod or a group, or is below an app or a pod. \
+                     A group stays when it is empty, until `tepui app delete --group {id}`"
                 );
                 Refusal::rule_because("Groups and Applications may not have the same identifier.", why)
                     .about(&id)

@@ -1,6 +1,8 @@
 //! Form fields of a job, and their conversion from and to its definition.
 
 use api::definition::{self, JobDefinition};
+use jiff::tz::TimeZone;
+use jiff::{Span, Timestamp};
 use serde_json::Value;
 
 use super::fields::{Field, Kind, Section};
@@ -24,7 +26,7 @@ pub const SECTIONS: &[Section] = &[
         rows: &[&[
             Field::line("starts", "Starts").hint(
                 "A cron line such as 30 3 * * *, an interval such as R/2026-03-01T12:00:00Z/PT1H, or \
-                 the jobs that it follows: after extract, clean.",
+                 the jobs that it follows: after extract, clean. Leave empty to start it only by hand.",
             ),
             Field::line("scheduleTimeZone", "Time zone").hint("Such as Europe/Berlin; empty for UTC."),
         ]],
@@ -71,6 +73,22 @@ fn variables(job: &JobDefinition) -> impl Iterator<Item = (&str, &Value)> {
         .map(|variable| (variable.name.as_str(), variable.value.get().unwrap_or(&Value::Null)))
 }
 
+/// Gives an interval without a start the end of its first period. Chronos: it would run at once.
+fn with_start(schedule: &str, now: Timestamp) -> String {
+    let start_of = |period: &str| now.to_zoned(TimeZone::UTC).checked_add(period.parse::<Span>().ok()?).ok();
+    match schedule.split_once("//").and_then(|(count, period)| Some((count, start_of(period)?, period))) {
+        Some((count, start, period)) => format!("{count}/{:.0}/{period}", start.timestamp()),
+        None => schedule.to_owned(),
+    }
+}
+
+/// Chronos: a job without a schedule and parents runs once, when it is saved. One from the form waits instead.
+pub fn keep_idle(job: &mut Value) {
+    if job.get("schedule").is_none() && job.get("parents").is_none() {
+        job["schedule"] = "R0//PT24H".into();
+    }
+}
+
 /// Applies the form's changes to a job. Adds an error message for each invalid input.
 pub fn write(mut job: JobDefinition, typed: &Typed<'_>, errors: &mut Vec<String>) -> JobDefinition {
     typed.write_text("name", &mut job.name);
@@ -78,9 +96,6 @@ pub fn write(mut job: JobDefinition, typed: &Typed<'_>, errors: &mut Vec<String>
     typed.write_text("scheduleTimeZone", &mut job.time_zone);
     for (name, field) in [("cpus", &mut job.cpus), ("mem", &mut job.mem), ("retries", &mut job.retries)] {
         errors.extend(typed.write_number(name, field, SECTIONS).err());
-    }
-    if job.name.text().is_empty() {
-        errors.push("Name: give the job a name".to_owned());
     }
 
     // Chronos: a job has either a schedule or parents, and a dependent job has no time zone.
@@ -91,7 +106,7 @@ pub fn write(mut job: JobDefinition, typed: &Typed<'_>, errors: &mut Vec<String>
         job.time_zone.clear();
     } else if let Some(schedule) = typed.changed("starts") {
         job.parents.clear();
-        job.schedule = definition::Field::non_empty(schedule);
+        job.schedule = definition::Field::non_empty(&with_start(schedule, Timestamp::now()));
     }
 
     if let Some(image) = typed.changed("image") {
@@ -143,8 +158,13 @@ mod tests {
         assert_eq!((&dependent["parents"], dependent.get("schedule")), (&json!(["a", "c"]), None));
         assert_eq!(write(&dependent, "starts=@daily").unwrap().get("parents"), None);
         let errors = write(&new, "mem=y&env=x").unwrap_err();
-        assert_eq!(errors.len(), 3, "{errors:?}");
-        assert!(errors[0].starts_with("Memory, MiB: ") && errors[1].starts_with("Name: "), "{errors:?}");
+        assert!(errors.len() == 2 && errors[0].starts_with("Memory, MiB: "), "{errors:?}");
+    }
+
+    #[test]
+    fn an_interval_without_a_start_begins_after_its_first_period() {
+        assert_eq!(with_start("R//P1M", Timestamp::UNIX_EPOCH), "R/1970-02-01T00:00:00Z/P1M");
+        assert_eq!(with_start("@daily", Timestamp::UNIX_EPOCH), "@daily");
     }
 
     #[test]

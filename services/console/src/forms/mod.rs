@@ -86,4 +86,16 @@ impl Subject {
         };
         if errors.is_empty() { Ok(changed) } else { Err(errors) }
     }
+
+    /// Prepares a definition from the form for saving. Until then it may be incomplete.
+    pub fn complete(self, definition: &mut Value) -> Result<(), String> {
+        let (field, advice) = match self {
+            Subject::App => ("id", "Path: give the app a path such as /shop/web"),
+            Subject::Job => {
+                job::keep_idle(definition);
+                ("name", "Name: give the job a name")
+            }
+        };
+        if definition[field].as_str().is_none_or(str::is_empty) { Err(advice.to_owned()) } else { Ok(()) }
+    }
 }

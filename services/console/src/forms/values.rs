@@ -196,6 +196,9 @@ pub fn read_env(text: &str, old: Vec<(String, Value)>) -> Result<Vec<(String, Va
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let (name, value) = line.split_once('=').ok_or_else(|| format!("expected NAME=value, not {line}"))?;
         let (name, value) = (name.trim(), value.trim());
+        if name.contains(char::is_whitespace) {
+            return Err(format!("a name has no spaces; write NAME=value, not {line}"));
+        }
         let existing = old.iter().find(|(existing, text)| {
             existing == name && text.as_str().is_some_and(|text| text.trim() == value)
         });

@@ -414,6 +414,14 @@ async fn send(request: &PageRequest, mut target: Target, body: &[u8]) -> Respons
         return target.show(request, &definition, tab, Some(Refusal::default())).await;
     }
 
+    if json.is_none()
+        && let Err(why) = subject.complete(&mut definition)
+    {
+        return target
+            .show(request, &base, as_typed(), Some(Refusal { errors: vec![why], sign_in: None }))
+            .await;
+    }
+
     let (merged, conflicts) = match target.merge(request, definition).await {
         Ok(merged) => merged,
         Err(why) => return target.show(request, &base, as_typed(), Some(Refusal::new(subject, &why))).await,

@@ -262,7 +262,8 @@ pub async fn download(request: PageRequest, Path((framework, task_id)): Path<(St
     let name = file.rsplit('/').next().unwrap_or_default();
     // Other characters could break out of the quoted file name in the header.
     let plain = |c: char| if c.is_ascii_alphanumeric() || "._- ".contains(c) { c } else { '_' };
-    let disposition = format!("attachment; filename=\"{}\"", name.chars().map(plain).collect::<String>());
+    let ascii_name: String = name.chars().map(plain).collect();
+    let disposition = format!("attachment; filename=\"{ascii_name}\"; filename*=UTF-8''{}", encode(name));
     let mut response = (headers("application/octet-stream"), Body::from_stream(parts)).into_response();
     if let Ok(disposition) = HeaderValue::from_bytes(disposition.as_bytes()) {
         response.headers_mut().insert(CONTENT_DISPOSITION, disposition);

@@ -158,9 +158,6 @@ pub fn write(mut app: AppDefinition, typed: &Typed<'_>, errors: &mut Vec<String>
     errors.extend(typed.write_number("cpus", &mut app.cpus, SECTIONS).err());
     errors.extend(typed.write_number("mem", &mut app.mem, SECTIONS).err());
 
-    if app.id.text().is_empty() {
-        errors.push("Path: give the app a path such as /shop/web".to_owned());
-    }
     if typed.changed("cmd").is_some_and(|text| !text.is_empty()) {
         // Marathon: an app has either `cmd` or `args`.
         app.args.clear();
