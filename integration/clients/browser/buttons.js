@@ -3,34 +3,14 @@
 // FOLDER has playwright-core and axe-core. The test runs each line of the event `shell` as an admin in the project's
 // directory, and answers with its output.
 const assert = require("node:assert/strict");
-const readline = require("node:readline");
-const { report, reportPage, until, withBrowser } = require("./session.js");
+const { open, outcome, shell, signIn } = require("./operator.js");
+const { reportPage, until, withBrowser } = require("./session.js");
 const [folder, gateway, editorToken, viewerToken] = process.argv.slice(2);
-const answers = readline.createInterface({ input: process.stdin })[Symbol.asyncIterator]();
 
 /** @typedef {import("playwright-core").Page} Page */
 
-/** @param {string} line @returns {Promise<string>} */
-const shell = async line => {
-  report("shell", { line });
-  return JSON.parse((await answers.next()).value);
-};
-
-/** @param {Page} page @param {string} selector A link or button that loads another page. */
-const open = async (page, selector) => {
-  await Promise.all([page.waitForEvent("load"), page.click(selector)]);
-  report("opened", { url: page.url() });
-};
-
 /** @param {Page} page @param {string} name */
 const check = (page, name) => reportPage(folder, page, name);
-
-/** Waits on an activity's page, which updates itself, and returns the result. @param {Page} page */
-const outcome = async page => {
-  assert.match(page.url(), /\/ui\/activity\//);
-  await until("the activity has ended", async () => await page.locator("[data-busy]").count() === 0);
-  return page.innerText("#outcome");
-};
 
 const running = () => shell("tepui exec web sh -c 'echo $RELEASE'");
 const data = () => shell("tepui exec web cat /data/value /files/value | xargs");
@@ -41,15 +21,17 @@ const write = value => shell(`tepui exec web sh -c 'echo ${value} | tee /data/va
 const rollBackAfterAnotherApply = async page => {
   await page.goto(`${gateway}/ui/stack/shop`);
   await check(page, "stack");
-  await open(page, ".head a:text-is('Roll back')");
+  await open(page, ".head a:text-is('Roll back to release 1')");
   assert.match(await page.innerText("main"), /to release 1\?[^]*RELEASE: two -> one/);
   await check(page, "preview");
 
   await shell("RELEASE=three tepui apply");
   await open(page, "button:text-is('Roll back')");
-  assert.match(await page.innerText("main"), /has changed since the preview[^]*RELEASE: three -> two/);
+  assert.match(await page.innerText("main"), /has changed since the preview[^]*RELEASE: three -> one/);
   assert.equal(await running(), "three");
 
+  await page.goto(`${gateway}/ui/stack/shop`);
+  await open(page, ".head a:text-is('Roll back to release 2')");
   await open(page, "button:text-is('Roll back')");
   const activity = page.url();
   await page.goto("about:blank");
@@ -59,6 +41,8 @@ const rollBackAfterAnotherApply = async page => {
   assert.match(await outcome(page), /Done shop: rolled back to release 2/);
   await check(page, "rolled-back");
 
+  await page.goto(`${gateway}/ui/stack/shop`);
+  assert.equal(await page.innerText(".head a:has-text('Roll back')"), "Roll back to release 1");
   await page.goto(`${gateway}/ui/rollback/shop`);
   assert.match(await page.innerText("h1"), /Undo the last rollback of shop, and deploy release 3 again/);
   return activity;
@@ -95,7 +79,7 @@ const failToRollBack = async page => {
 
   await page.goto(`${gateway}/ui/stack/shop#releases-tab`);
   assert.match(await page.innerText("#last-result"), /by dana, failed/);
-  await open(page, "[aria-label='Roll back to release 1']");
+  await open(page, ".head a:text-is('Roll back to release 1')");
   await open(page, "form.acts button");
   assert.match(await outcome(page), /rolled back to release 1/);
 };
@@ -120,6 +104,43 @@ const replaceCopy = async (page, volume, name) => {
   await confirmWith(page, volume);
   assert.match(await outcome(page), /Done/);
   assert.equal(await shell(`tepui volume export ${volume} | tar -xO ./value`), name);
+};
+
+/** A restore with which an app crashes isn't done, and can be undone. @param {Page} page */
+const restoreBadData = async page => {
+  const app = "--image=tepui.internal/shop/base:1 --mem=32 --volume=/shop/notes:/data --command='touch /data/started; sleep 1; test ! -e /data/bad && exec sleep 1000'";
+  await shell(`tepui app create --id=/shop/notes ${app}`);
+  await shell("tepui exec /shop/notes touch /data/bad && tepui volume backup /shop/notes && tepui exec /shop/notes rm /data/bad");
+  await page.goto(`${gateway}/ui/backups?volume=/shop/notes`);
+  await open(page, "#backup-rows tr a:text-is('Restore')");
+  await open(page, "text=Replace the live data instead");
+  await confirmWith(page, "/shop/notes");
+  assert.match(await outcome(page), /Not finished[^]*its apps don't work/);
+
+  await open(page, "a:text-is('Undo the restore')");
+  await check(page, "undo");
+  await open(page, "form.form button");
+  assert.match(await outcome(page), /Done \/shop\/notes: the former data is back/);
+  assert.equal(await shell("tepui exec /shop/notes ls /data"), "started");
+};
+
+/** A restore that leaves a volume out needs consent, and one that has failed is resumed. @param {Page} page */
+const resumePartialRestore = async page => {
+  await shell("tepui volume schedule /shop/files --never && tepui volume backup /shop/data");
+  await write("later");
+  await page.goto(`${gateway}/ui/moments/shop`);
+  await open(page, "#moment-rows tr:first-child a:text-is('Restore')");
+  await page.getByRole("checkbox", { name: /two times/ }).check();
+  await shell("tepui exec web touch /files/breaks-one");
+  await confirmWith(page, "shop");
+  assert.match(await outcome(page), /Not finished[^]*is unfinished/);
+
+  await shell("tepui run -v /shop/files:/files --mem=32 tepui.internal/shop/base:1 rm /files/breaks-one");
+  await page.goto(`${gateway}/ui/stack/shop`);
+  await open(page, "a:text-is('Resume')");
+  await confirmWith(page, "shop");
+  assert.match(await outcome(page), /Done shop: restored to/);
+  assert.equal(await data(), "damaged later");
 };
 
 /** Returns the stack to its last moment, whose data is `name`, and back. @param {Page} page @param {string} name */
@@ -194,18 +215,7 @@ const refuseViewer = async (page, activity, restoreForm) => {
 };
 
 withBrowser(folder, ["--no-proxy-server"], async (/** @type {(options: object) => Promise<Page>} */ newPage) => {
-  /** @param {string} token */
-  const signIn = async token => {
-    // The pages' content security policy would block the injected axe script. The cluster has its own CA.
-    const page = await newPage({ bypassCSP: true, ignoreHTTPSErrors: true });
-    await page.goto(gateway);
-    assert.equal(await page.locator("input:visible").count(), 1);
-    await page.getByLabel("Token", { exact: true }).fill(token);
-    await open(page, "button:text('Sign in')");
-    return page;
-  };
-
-  const page = await signIn(editorToken);
+  const page = await signIn(newPage, gateway, editorToken);
   await check(page, "overview");
   const activity = await rollBackAfterAnotherApply(page);
   await restore(page, "laptop");
@@ -216,6 +226,9 @@ withBrowser(folder, ["--no-proxy-server"], async (/** @type {(options: object) =
   await rollBackToFirst(page);
   const form = await restore(page, "phone");
   await failToRollBack(page);
+  await shell("tepui exec web rm /data/breaks-two");
+  await resumePartialRestore(page);
+  await restoreBadData(page);
 
-  await refuseViewer(await signIn(viewerToken), activity, form);
+  await refuseViewer(await signIn(newPage, gateway, viewerToken), activity, form);
 });

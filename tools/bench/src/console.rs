@@ -1,7 +1,7 @@
 //! Benchmark of the web console with 10,000 agents and 100,000 tasks: response time and size of each page.
 //!
 //! The agents are simulated on the same processors. A tenth of the tasks belong to 10,000 apps, which Marathon starts;
-//! the agents reregister with the others.
+//! the agents reregister with the others. 200 stacks have three further apps each.
 
 use std::time::{Duration, Instant};
 
@@ -19,9 +19,12 @@ use crate::scale::{raise_descriptor_limit, start_master, task};
 const AGENTS: usize = 10_000;
 const TASKS_PER_AGENT: usize = 9;
 const APPS: usize = 10_000;
+const STACKS: usize = 200;
 const READ_COUNT: usize = 20;
 const RESPONSE_AIM: Duration = Duration::from_millis(100);
 const MAX_PAGE_KB: f64 = 85.0;
+/// Of a browser, for a page and its files.
+const MAX_REQUESTS: usize = 10;
 
 const PAGES: &[(&str, &str)] = &[
     ("the cluster", "/ui/cluster"),
@@ -34,6 +37,8 @@ const PAGES: &[(&str, &str)] = &[
     ("apps", "/ui/apps"),
     ("apps that match a word", "/ui/apps?q=app-77"),
     ("an app", "/ui/app/shop-7/app-77"),
+    ("stacks", "/ui/stacks"),
+    ("a stack", "/ui/stack/stack-77"),
 ];
 
 pub fn run(figures: &mut Figures) -> Result<()> {
@@ -50,6 +55,14 @@ pub fn run(figures: &mut Figures) -> Result<()> {
         let agents = Agents::reregister(port, AGENTS, tasks).await?;
         marathon.client.wait_until_subscribed().await?;
         create_apps(&marathon, &agents, 0..APPS).await?;
+
+        let services = (0..STACKS).flat_map(|number| ["web", "worker", "db"].map(|name| (number, name)));
+        let services = services.map(|(number, name)| {
+            let labels = json!({"tepui.stack": format!("stack-{number}")});
+            json!({"id": format!("/stack-{number}/{name}"), "cmd": "true", "cpus": 0.1, "mem": 32, "labels": labels})
+        });
+        marathon.client.send("PUT", "/v2/apps", Some(services.collect())).await?;
+        marathon.client.wait_until_running(APPS + 3 * STACKS, APPS + 3 * STACKS).await?;
 
         let to: HostPort = format!("127.0.0.1:{port}").parse()?;
         let (http, mut largest) = (HttpClient::new(), 0);
@@ -80,6 +93,10 @@ async fn read(
         times.push(began.elapsed());
         ensure!(page.status.is_success(), "{path}: {}: {}", page.status, page.message());
         size = page.body.len();
+
+        let html = String::from_utf8_lossy(&page.body);
+        let requests = 1 + html.matches("<link ").count() + html.matches(" src=").count();
+        ensure!(requests <= MAX_REQUESTS, "{path} makes {requests} requests");
     }
     figures.time(&format!("web console: {name}"), percentile(&times, 50), RESPONSE_AIM);
     Ok(size)

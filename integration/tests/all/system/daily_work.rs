@@ -19,7 +19,7 @@ const COMPOSE: &str = r#"services:
     mem_limit: 32m
     stop_grace_period: 0s
     environment: {RELEASE: "${RELEASE}", THEME: "${UNSET_THEME}"}
-    command: [sh, -c, 'test ! -e /data/breaks-$$RELEASE && exec httpd -f -p 8080']
+    command: [sh, -c, 'test ! -e /data/breaks-$$RELEASE -a ! -e /files/breaks-$$RELEASE && exec httpd -f -p 8080']
     volumes: [data:/data, files:/files]
     labels:
       traefik.http.routers.web.rule: Host(`shop.example`)

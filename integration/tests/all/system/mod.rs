@@ -8,6 +8,7 @@ mod docker;
 mod encryption;
 mod image_sharing;
 mod invited_viewer;
+mod live_console;
 mod many_tasks;
 mod neighbours;
 mod network_separation;

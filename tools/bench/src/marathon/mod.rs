@@ -216,7 +216,7 @@ impl Client {
     }
 
     /// Waits until no deployment is left, then checks the number of apps and of running tasks.
-    async fn wait_until_running(&self, apps: usize, tasks: usize) -> Result<()> {
+    pub async fn wait_until_running(&self, apps: usize, tasks: usize) -> Result<()> {
         let began = Instant::now();
         while self.send("GET", "/v2/deployments", None).await? != json!([]) {
             ensure!(began.elapsed() < REQUEST_TIMEOUT, "apps are still being deployed");

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use integration::{eventually, postgres};
+use integration::{OrFail, eventually, postgres};
 use serde_json::json;
 
 use super::cluster::{Backend, Cluster, ScriptPause};
@@ -145,4 +145,39 @@ fn a_stack_on_two_hosts_does_so_through_interruptions() {
         cluster.run("tepui compose restore --abandon --force_unlock").contains("/shop/uploads has not got")
     );
     cluster.run("tepui compose start db");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_stack_does_so_through_a_power_cut_at_each_step() {
+    let mut cluster = break_shop("a1");
+    let mut kept = [BTreeSet::new(), assert_runs(&cluster, "2")];
+    // The services stop, the volumes are switched, and the services start. `None` is the server.
+    let cuts = [
+        ("/shop/web: stopped", Some(1)),
+        ("/shop/db: stopped", Some(0)),
+        ("/shop/db: stopped", None),
+        ("starting release", Some(0)),
+    ];
+
+    for (round, (text, agent)) in cuts.into_iter().enumerate() {
+        let line = if round == 0 { RESTORE } else { UNDO };
+        cluster.log(&format!("{line}, with a power cut of {agent:?} at '{text}'"));
+        let command = cluster.site.user.spawn(line);
+        eventually(text, || command.stderr().contains(text).then_some(()));
+        if let Some(agent) = agent {
+            cluster.agents[agent].as_mut().or_fail("the host").reboot();
+            cluster.start_agent(agent, "tepui agent");
+        } else {
+            cluster.server.reboot();
+            cluster.start_server();
+        }
+        if command.wait().code != 0 {
+            cluster.retry(line);
+        }
+
+        let rows = assert_runs(&cluster, ["1", "2"][round % 2]);
+        assert!(rows.is_superset(&kept[round % 2]), "rows are lost");
+        kept[round % 2] = rows;
+    }
 }
