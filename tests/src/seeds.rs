@@ -60,7 +60,7 @@ impl Masters {
         match self {
             _ if testkit::is_soak() => SEEDS_WITH_ALL_FAULTS,
             Masters::Single => 12,
-            Masters::Contending => 8,
+            Masters::Contending => 16,
             Masters::WithOperations => 5,
         }
     }

@@ -108,7 +108,7 @@ const replaceCopy = async (page, volume, name) => {
 
 /** A restore with which an app crashes isn't done, and can be undone. @param {Page} page */
 const restoreBadData = async page => {
-  const app = "--image=tepui.internal/shop/base:1 --mem=32 --volume=/shop/notes:/data --command='touch /data/started; sleep 1; test ! -e /data/bad && exec sleep 1000'";
+  const app = "--image=tepui.internal/shop/base:1 --mem=32 --volume=notes:/data --command='touch /data/started; sleep 1; test ! -e /data/bad && exec sleep 1000'";
   await shell(`tepui app create --id=/shop/notes ${app}`);
   await shell("tepui exec /shop/notes touch /data/bad && tepui volume backup /shop/notes && tepui exec /shop/notes rm /data/bad");
   await page.goto(`${gateway}/ui/backups?volume=/shop/notes`);

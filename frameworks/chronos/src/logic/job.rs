@@ -92,7 +92,7 @@ impl JobState {
             if let Some((first, count)) = self.runs_between(from, to) {
                 let run = RunId::Due { series: self.record.series, number: first };
                 let due = self.due_time(now, first);
-                self.report(now, run, count, due, outcome.clone());
+                self.report(now, run, count, due, outcome);
             }
             self.record.next = from.max(to);
         }

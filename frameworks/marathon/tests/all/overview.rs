@@ -73,7 +73,7 @@ fn apps_are_found_and_counted_by_stack() {
     let of = |stack: &str| {
         overview(&scheduler, ListQuery { stack: stack.to_owned(), ..ListQuery::default() }, None)
     };
-    let counts = json!({"a": {"all": 2, "attention": 0, "deploying": 2, "instances": 4, "running": 0}});
+    let counts = json!({"a": {"all": 2, "attention": 0, "deploying": 2, "instances": 4, "running": 0, "stopping": 0, "suspended": 0}});
     assert_eq!((&of("a")["found"], &of("a")["stacks"]), (&json!(2), &counts));
     assert_eq!((&of("*")["found"], &of("*")["stacks"]["b"]["all"]), (&json!(3), &json!(1)));
     assert_eq!((&of("")["found"], of("").get("stacks")), (&json!(7), None));

@@ -36,7 +36,7 @@ const COMPOSE: &str = r#"services:
     restart: always
     mem_limit: 32m
     stop_grace_period: 8s
-    command: [sleep, "1000"]
+    command: [sh, -c, "trap '' TERM; sleep 1000"]
 volumes:
   data:
 "#;

@@ -152,7 +152,8 @@ fn each_invalid_input_is_reported() {
     let form = "cpus=x&ports.0.inside=b&check=HTTP&interval=often&env=x";
     let errors = Subject::App.write(&Subject::App.new_definition(), &Query::parse(form)).unwrap_err();
     let fields: Vec<&str> = errors.iter().filter_map(|error| Some(error.split_once(':')?.0)).collect();
-    assert_eq!(fields, ["CPUs each", "Path", "Ports", "Health check", "Variables"]);
+    assert_eq!(fields, ["CPUs each", "Ports", "Health check", "Variables"]);
+    assert!(Subject::App.complete(&mut Subject::App.new_definition()).unwrap_err().starts_with("Path:"));
 }
 
 #[test]

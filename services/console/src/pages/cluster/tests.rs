@@ -17,6 +17,7 @@ fn healthy_cluster_shows_no_warnings() {
     let html = shown(json!({
         "now": 1000.0, "agents": {"active": 1}, "tasks": {"TASK_RUNNING": 2},
         "total": {"cpus": 4, "mem": 2048}, "used": {"cpus": 1, "mem": 512}, "held": {"cpus": 2},
+        "working": {"total": {"cpus": 4, "mem": 2048}, "used": {"cpus": 1, "mem": 512}, "held": {"cpus": 2}},
         "roles": [{"name": "*", "tasks": 2, "used": {"cpus": 1, "mem": 512}, "share": 0.25}],
         "fill": {"agents": [{"id": "S0", "hostname": "node-01", "state": "active",
             "total": {"cpus": 4, "mem": 2048}, "used": {"cpus": 1, "mem": 512}, "roles": {"*": 512}}]},
@@ -80,7 +81,7 @@ fn markup_in_names_is_escaped() {
         "failures": [{"id": evil, "name": evil, "framework_id": evil, "state": evil, "message": evil}],
     }));
     assert!(!html.contains("<script>") && !html.contains("\" onclick"), "{html}");
-    assert_eq!(html.matches("<script ").count(), 1);
+    assert_eq!(html.matches("<script ").count(), 2);
 }
 
 #[test]
