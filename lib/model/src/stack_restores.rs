@@ -43,6 +43,8 @@ pub struct RestoredVolume {
 pub struct StackRestore {
     /// The start of the id of the restored moment.
     pub moment: String,
+    /// Whether the command has named the moment as `latest`, so that repeating it resumes the restore.
+    pub is_latest: bool,
     /// Whether `--undo` has asked for it.
     pub is_undo: bool,
     /// The release that is to run.
@@ -74,6 +76,14 @@ impl StackRestore {
         } else {
             format!("restored to {}", self.moment)
         }
+    }
+
+    /// The paths and ids of the replaced copies that an undo needs.
+    pub fn displaced_copies(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.volumes.iter().filter_map(|volume| match &volume.displaced {
+            Some(VolumeData::Replaced(id)) => Some((volume.path.as_str(), id.as_str())),
+            _ => None,
+        })
     }
 
     /// The ways out of it while it is unfinished.

@@ -37,6 +37,9 @@ model::flags! {
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<RestoreFlags>();
 
+/// How long an interrupted command waits for the servers.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+
 pub(super) fn describe(command: Command) -> Command {
     let release = Arg::new("release").long("release").value_name("NUMBER").value_parser(value_parser!(u64));
     command
@@ -105,7 +108,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
                 };
                 Box::pin(restore(&restorer, &lease, request, is_confirmed)).await
             };
-            interaction::guard(&lease, Box::pin(change)).await
+            let code = interaction::guard(&lease, Box::pin(change)).await?;
+            if code != ExitCode::SUCCESS {
+                Box::pin(report_interruption(&restorer)).await;
+            }
+            Ok(code)
         };
         Box::pin(work).await.map_err(failed)
     })
@@ -129,7 +136,26 @@ async fn restore(
     let _ = print::line(&format!(
         "{name}: {message}\n{name}: `tepui compose -p {name} restore --undo` returns to the state before"
     ));
+    if request.target != Target::Undo {
+        print::note(format_args!(
+            "{name}: your files are unchanged, so fix them before the next deploy runs their migrations again"
+        ));
+    }
     Ok(StackChange::Finish { is_success: true, message })
+}
+
+/// Tells whether an interrupted command has left the services stopped.
+async fn report_interruption(restorer: &Restorer<'_>) {
+    let name = restorer.name;
+    let Ok(Ok(record)) = tokio::time::timeout(REPORT_TIMEOUT, restorer.fetch_record()).await else { return };
+    match record.unfinished_restore() {
+        Some(restore) => print::note(format_args!(
+            "{name}: {} is unfinished, and services may be stopped; {}",
+            restore.title(),
+            restore.remedy(name)
+        )),
+        None => print::note(format_args!("{name}: interrupted; no restore is under way")),
+    }
 }
 
 async fn list(restorer: &Restorer<'_>, as_json: bool) -> anyhow::Result<ExitCode> {

@@ -40,6 +40,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         Some(file) if Path::new(file).exists() => {
             return Err(usage(format!("{file} exists; remove it first")));
         }
+        Some(file) if [".gz", ".tgz", ".zst", ".xz", ".bz2"].iter().any(|suffix| file.ends_with(suffix)) => {
+            print::note(
+                "note: the archive is not compressed; to compress it, leave out the FILE and pipe it to gzip",
+            );
+        }
         _ => {}
     }
 

@@ -62,7 +62,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (volume, to) = with_session(flags, async |session| {
         let volumes = session.volumes().await?;
         let (volume, current) = session.resolve(&volumes, volume_of(matches)).await?;
-        let to = session.destination(text_of(matches, "to"), current.as_ref()).await?;
+        let to = match session.destination(text_of(matches, "to"), current.as_ref()).await {
+            Err(error) if current.is_none() => {
+                return Err(error.context(format!("{volume} would be a new volume")));
+            }
+            to => to?,
+        };
         let switch =
             Switch::plan(session, session.job_source()?, &volumes, Vec::from_iter(current), to).await?;
         Box::pin(images::pull_for(&switch)).await?;

@@ -1,7 +1,5 @@
 //! `tepui volume list`: lists named and persistent volumes in use, orphaned and trashed.
 
-use std::time::Duration;
-
 use clap::{ArgMatches, Command};
 use command_line::connection::{self, Connection, MarathonFlag, with_master};
 use command_line::flags::{FlagSet, Flags};
@@ -69,8 +67,7 @@ fn table(volumes: Vec<Volume>, is_wide: bool) -> TextTable {
 
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     for volume in volumes {
-        let destroyed = volume.destroyed.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-        let destroyed = if volume.is_kept { None } else { destroyed.map(|time| print::utc(time.as_secs())) };
+        let destroyed = volume.replaced_at().map(print::utc);
         let size = or_dash(
             (volume.kind == Kind::Persistent && !volume.is_directory())
                 .then(|| print::mebibytes(volume.size)),

@@ -37,6 +37,18 @@ impl CommandSession<'_> {
                 visible(target)
             );
         }
+        if found.is_err()
+            && let Some(listed) = client::decoration(Box::pin(fetch_all(&master, &self.marathon)).await)
+            && let Some(copy) =
+                listed.iter().find(|copy| copy.is_kept && copy.id.eq_ignore_ascii_case(target))
+        {
+            bail!(
+                "{0} is a replaced copy of {1}, which only `tepui volume restore {0}` can open: it swaps the two, and a second one \
+                 swaps them back",
+                visible(&copy.id),
+                visible(&copy.volume)
+            );
+        }
         found.cloned()
     }
 

@@ -5,13 +5,14 @@ use std::io::{self, IsTerminal as _};
 use anyhow::{Context as _, bail};
 use api::labels::RESERVATION_LABEL;
 use clap::{ArgMatches, Command};
-use client::Master;
+use client::{Master, Optional as _};
 use command_line::connection::{Connection, with_master};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, finish, usage};
 use command_line::print::{self, visible};
 use model::flags::Setting;
 use model::overview::VolumeState;
+use model::stacks::StackRecord;
 use serde_json::json;
 use stack::read::trashed::fetch_trash;
 use stack::volumes::listing::{fetch_all, fetch_reservations, label};
@@ -43,7 +44,7 @@ pub(super) const FLAGS: FlagSet = FlagSet::of::<PurgeFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
-        .about("Permanently delete the data of a trashed or orphaned volume, or backups")
+        .about("Permanently delete the data of a trashed, replaced or orphaned volume, or backups")
         .arg(volume_argument())
         .after_help("Unless you are an admin, backups are deleted only after a delay, by default 7 days.")
 }
@@ -79,9 +80,13 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             .await?
             .clone();
 
-        if let Some(risk) = describe_risk(&volume, &volumes) {
+        if let Some(mut risk) = describe_risk(&volume, &volumes) {
+            let undoing_stack = find_undoing_stack(&master, &volume).await?;
+            if let Some(stack) = &undoing_stack {
+                risk += &format!(" `tepui compose -p {stack} restore --undo` needs it.");
+            }
             // Scripts need no `--yes` for a copy that they have knowingly replaced.
-            let needs_consent = volume.is_diverged || io::stdin().is_terminal();
+            let needs_consent = volume.is_diverged || undoing_stack.is_some() || io::stdin().is_terminal();
             if volume.state == VolumeState::Trashed && needs_consent && !is_confirmed {
                 confirm(&risk, false)?;
             } else {
@@ -93,6 +98,16 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 
     let text = format!("{} on {}: purged", volume.volume, volume.host);
     finish(print::result(as_json, &json!({"purged": volume}), &visible(&text)))
+}
+
+/// The stack whose last restore has replaced this copy.
+async fn find_undoing_stack(master: &Master, copy: &Volume) -> anyhow::Result<Option<String>> {
+    let Some((name, _)) = copy.volume.trim_start_matches('/').rsplit_once('/') else { return Ok(None) };
+    let needs_copy = |record: &StackRecord| {
+        record.restore.iter().flat_map(|restore| restore.displaced_copies()).any(|(_, id)| id == copy.id)
+    };
+    let records = master.find_stacks(name).await.if_available()?.unwrap_or_default();
+    Ok(records.into_iter().find(needs_copy).map(|record| record.name))
 }
 
 /// What may be lost with a replaced copy. `None` for other volumes, and for the leftover of a move whose data lives on.

@@ -101,6 +101,11 @@ impl Volume {
             && (&self.volume, &self.agent_id) == (&live.volume, &live.agent_id)
     }
 
+    /// When it was destroyed or replaced, in whole seconds since the epoch.
+    pub fn replaced_at(&self) -> Option<u64> {
+        Some(std::time::Duration::try_from_secs_f64(self.destroyed?).ok()?.as_secs())
+    }
+
     /// Whether workloads return to this copy.
     pub fn is_bound(&self) -> bool {
         self.record.as_ref().is_none_or(|record| !record.workloads.is_empty())

@@ -101,7 +101,7 @@ impl View {
             // A run alone wouldn't deploy the services that wait for a stack's migration.
             let remedy = if job.spec.is_one_shot() {
                 format!(
-                    "see `tepui job logs {name}`; `tepui apply` repeats it, and then deploys the services that wait for it"
+                    "see `tepui job logs {name}`, and fix it first; `tepui apply` repeats it, and then deploys the services that wait for it"
                 )
             } else {
                 format!("see `tepui job logs {name}`, and repeat it with `tepui job run {name}`")

@@ -83,8 +83,14 @@ pub fn is_stored(record: &StackRecord, number: u64) -> bool {
 /// The release that the last command has rolled back.
 pub fn just_left(record: &StackRecord) -> Option<u64> {
     let target = record.settings.rollback_target?;
+    let last = record.last_result.as_ref()?;
+    // A restore has left the release together with its data.
+    if record.restore.as_ref().is_some_and(|restore| restore.outcome() == last.message) {
+        return None;
+    }
+
     let before = record.earlier_results.iter().find_map(|result| result.release)?;
-    (record.last_result.as_ref()?.is_success && before != target).then_some(before)
+    (last.is_success && before != target).then_some(before)
 }
 
 /// Whether a release has worked, and no rollback has just left it or failed to reach it.

@@ -7,6 +7,7 @@ use anyhow::{Context as _, bail, ensure};
 use client::SecretList;
 use client::text::visible;
 use model::history::short_commit;
+use model::overview::VolumeState;
 use model::releases::ReleaseSummary;
 use model::replicas::replica_of;
 use model::stack_restores::{RestoredVolume, StackRestore, VolumeData};
@@ -20,6 +21,7 @@ use crate::logic::restore::{apply_findings, pending, reverse};
 use crate::rollout::record::Lease;
 use crate::rollout::rollback::Rollback;
 use crate::rollout::stopping::Workloads;
+use crate::volumes::switch::silence;
 use crate::volumes::{Volume, age};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -89,14 +91,21 @@ fn volumes_of(release: &Release) -> BTreeSet<(&str, bool)> {
 }
 
 /// Whether a command repeats the one that has left a restore unfinished.
-fn resumes(restore: &StackRestore, target: &Target) -> bool {
-    let Target::Moment(selector) = target else { return restore.is_undo };
+fn resumes(restore: &StackRestore, request: &Request) -> bool {
+    let Target::Moment(selector) = &request.target else { return restore.is_undo };
+    let has_release = match request.release {
+        ReleaseChoice::OfMoment => true,
+        ReleaseChoice::Number(number) => restore.release.number == number,
+        ReleaseChoice::Newest => restore.release == restore.former_release,
+    };
+
     let selector = selector.trim().to_ascii_lowercase();
     let has_backup = |volume: &RestoredVolume| matches!(&volume.wanted, VolumeData::Backup(id) if id.starts_with(&selector));
 
     !restore.is_undo
+        && has_release
         && !selector.is_empty()
-        && (selector == "latest"
+        && ((selector == "latest" && restore.is_latest)
             || restore.moment.starts_with(&selector)
             || selector.starts_with(&restore.moment)
             || restore.volumes.iter().any(has_backup))
@@ -120,7 +129,7 @@ impl Restorer<'_> {
         let unfinished = record.unfinished_restore();
         let mut preview = Preview::default();
         let mut restore = match (unfinished, &request.target) {
-            (Some(restore), target) if resumes(restore, target) => {
+            (Some(restore), _) if resumes(restore, request) => {
                 let preview = format!("{name}: resuming {}", restore.title());
                 return Ok(Prepared {
                     restore: restore.clone(),
@@ -143,7 +152,7 @@ impl Restorer<'_> {
                     apply_findings(&mut last, &findings);
                 }
                 let undo = reverse(&last, &newest.tag());
-                describe_undo(name, &undo, &volumes, &mut preview)?;
+                describe_undo(name, &last, &undo, &volumes, &mut preview)?;
                 undo
             }
         };
@@ -193,6 +202,9 @@ impl Restorer<'_> {
         let mounted = volumes_of(&release);
         let mut wanted = Vec::new();
         for (path, backup) in &moment.backups {
+            if let Some(copy) = find_present(volumes, path) {
+                ensure!(copy.state != VolumeState::Unreachable, "{}", silence(copy));
+            }
             if find_present(volumes, path).is_some() || mounted.contains(&(path.as_str(), false)) {
                 preview.lines.push(format!(
                     "~ volume {path}: from the backup {:.8}, {}",
@@ -235,10 +247,12 @@ impl Restorer<'_> {
             preview.lines.push(format!("= host path {path} on {host}: keeps its data"));
         }
         preview.lines.extend(self.describe_newer_secrets(&release, seconds).await?);
+        preview.lines.extend(describe_last_undo(record, volumes));
 
         let former_release = record.releases.first().unwrap_or(summary).tag();
         Ok(StackRestore {
             moment: moment.short_id(),
+            is_latest: selector.trim().eq_ignore_ascii_case("latest"),
             release: summary.tag(),
             former_release,
             volumes: wanted,
@@ -285,12 +299,23 @@ impl Restorer<'_> {
         preview: &mut Preview,
     ) -> anyhow::Result<()> {
         let name = self.name;
-        let (restored, current) = Box::pin(self.fetch_release(restore)).await?;
+        let (restored, mut current) = Box::pin(self.fetch_release(restore)).await?;
         let ReleaseSummary { number, commit, .. } = &restored.summary;
         let commit =
             if commit.is_empty() { String::new() } else { format!(" of commit {}", short_commit(commit)) };
         preview.lines.push(format!("{name}: then it runs release {number}{commit}, and no migration"));
         preview.lines.extend(restored.notes.clone());
+
+        if current.record.unfinished_restore().is_none()
+            && let Some(former) = current.record.find_release(&restore.former_release).cloned()
+            && let Some(former) = client::decoration(Box::pin(current.restore(self.clients, &former)).await)
+            && client::decoration(Box::pin(current.runs(self.clients, &former)).await) == Some(false)
+        {
+            preview.lines.push(format!(
+                "{name}: what runs differs from release {}, and --undo returns to that release, without the later changes",
+                former.summary.number
+            ));
+        }
 
         if pending(restore).all(|volume| find_present(volumes, &volume.path).is_some()) {
             let rollback =
@@ -306,18 +331,38 @@ impl Restorer<'_> {
     }
 }
 
+/// Only the last restore can be undone, so the way to the data from before an earlier one is told here.
+fn describe_last_undo(record: &StackRecord, volumes: &[Volume]) -> Vec<String> {
+    let describe = |(path, id)| {
+        let time = require_replaced_copy(volumes, path, id).ok()?.replaced_at()?;
+        Some(format!(
+            "{}: --undo will no longer reach {path} as it was {} ago; `tepui volume restore {id}` brings that back",
+            record.name,
+            age(time)
+        ))
+    };
+    let last = record.restore.iter().filter(|last| !last.is_undo);
+    last.flat_map(|last| last.displaced_copies()).filter_map(describe).collect()
+}
+
 fn describe_undo(
     name: &str,
+    last: &StackRestore,
     undo: &StackRestore,
     volumes: &[Volume],
     preview: &mut Preview,
 ) -> anyhow::Result<()> {
-    preview.lines.push(format!("{name}: returning to the state before the last restore"));
+    let change = if last.is_undo { "undo" } else { "restore" };
+    preview.lines.push(format!("{name}: returning to the state before the last {change}"));
     for RestoredVolume { path, wanted, .. } in &undo.volumes {
         match wanted {
             VolumeData::Replaced(id) => {
-                require_replaced_copy(volumes, path, id)?;
-                preview.lines.push(format!("~ volume {path}: from the replaced copy {id}"));
+                let copy = require_replaced_copy(volumes, path, id)?;
+                let time = copy.replaced_at().map(|time| format!(", as it was {} ago", age(time)));
+                preview.lines.push(format!(
+                    "~ volume {path}: from the replaced copy {id}{}",
+                    time.unwrap_or_default()
+                ));
             }
             VolumeData::Backup(id) => preview.lines.push(format!("~ volume {path}: from the backup {id:.8}")),
             VolumeData::Lost => {

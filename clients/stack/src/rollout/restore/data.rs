@@ -36,7 +36,11 @@ pub(super) fn find_present<'a>(volumes: &'a [Volume], path: &str) -> Option<&'a 
 }
 
 /// Fails unless a replaced copy is on the agent of its volume. `volumes` includes the trash.
-pub(super) fn require_replaced_copy(volumes: &[Volume], path: &str, id: &str) -> anyhow::Result<()> {
+pub(super) fn require_replaced_copy<'a>(
+    volumes: &'a [Volume],
+    path: &str,
+    id: &str,
+) -> anyhow::Result<&'a Volume> {
     let copy = find_present(volumes, path)
         .with_context(|| format!("{path} is missing, and so is its former data"))?;
     ensure!(copy.state != VolumeState::Unreachable, "{}", silence(copy));
@@ -50,7 +54,7 @@ pub(super) fn require_replaced_copy(volumes: &[Volume], path: &str, id: &str) ->
         replaced.agent_id == copy.agent_id,
         "the former data of {path} is on {host}; first run `tepui volume move {path} {host}`"
     );
-    Ok(())
+    Ok(replaced)
 }
 
 impl Restorer<'_> {
@@ -100,7 +104,9 @@ impl Restorer<'_> {
                 Step::FindInstall { run: volume.run.clone() },
             )?;
             let answer = timeout(ANSWER_TIMEOUT, Box::pin(self.session.complete(&question))).await;
-            let displaced = answer.ok().with_context(|| silence(copy))??.displaced;
+            let answer = answer.ok().with_context(|| silence(copy))?;
+            let displaced =
+                answer.with_context(|| format!("{} on {}", copy.volume, visible(&copy.host)))?.displaced;
             findings.insert(volume.path.clone(), displaced.map_or(Finding::Unchanged, Finding::Installed));
         }
         Ok(findings)

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use model::stack_restores::{StackRestore, VolumeData};
+use model::stack_restores::StackRestore;
 use model::stacks::{StackChange, StackRecord};
 use model::volumes::transfers::VolumeRef;
 
@@ -106,13 +106,8 @@ impl Restorer<'_> {
             bail!("{error:#}\ntepui: {name}: nothing was changed");
         }
 
-        for volume in &course.restore.volumes {
-            if let Some(VolumeData::Replaced(id)) = &volume.displaced {
-                progress::note(format_args!(
-                    "{}: its former data is kept as the replaced copy {id}",
-                    volume.path
-                ));
-            }
+        for (path, id) in course.restore.displaced_copies() {
+            progress::note(format_args!("{path}: its former data is kept as the replaced copy {id}"));
         }
         Ok(course.restore.outcome())
     }
@@ -190,8 +185,10 @@ impl Restorer<'_> {
             .ok_or_else(|| anyhow!("{} has no unfinished restore", self.name))?;
 
         let mut lines = Vec::new();
+        let mut is_uncertain = false;
         for volume in restore.volumes.clone() {
             let findings = Box::pin(self.inspect(std::slice::from_ref(&volume))).await;
+            is_uncertain |= findings.is_err();
             let state = match &findings {
                 Ok(findings) => {
                     apply_findings(&mut restore, findings);
@@ -208,9 +205,16 @@ impl Restorer<'_> {
         let may_undo = pending(&restore).next().is_none();
         let kept = may_undo.then(|| Box::new(StackRestore { is_finished: true, ..restore.clone() }));
         lease.update(StackChange::KeepRestore(kept)).await?;
+        client::decoration(
+            lease.update(StackChange::RecordStep(format!("gave up {}", restore.title()))).await,
+        );
+
+        let name = self.name;
+        let is_unchanged = pending(&restore).count() == restore.volumes.len() && !is_uncertain;
+        let advice =
+            if is_unchanged { "no volume has changed" } else { "check which release fits this data" };
         lines.push(format!(
-            "{}: gave up {}; check which release fits this data before you start the stopped services",
-            self.name,
+            "{name}: gave up {}; {advice}. `tepui compose -p {name} start` starts the stopped services",
             restore.title()
         ));
         Ok(lines.join("\n"))
