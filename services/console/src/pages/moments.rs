@@ -50,7 +50,8 @@ impl Row {
 
 struct Listing {
     has_target: bool,
-    has_restore: bool,
+    /// The text of the button that reverses the last restore or undo.
+    reversal: Option<&'static str>,
     /// Each volume with its schedule in words.
     schedules: Vec<(String, Option<String>)>,
     /// Newest first.
@@ -76,7 +77,10 @@ async fn list(restorer: &Restorer<'_>) -> anyhow::Result<Listing> {
     let paths = record.settings.volumes.iter();
     Ok(Listing {
         has_target,
-        has_restore: record.restore.is_some(),
+        reversal: record
+            .restore
+            .as_ref()
+            .map(|last| if last.is_undo { "Redo the last restore" } else { "Undo the last restore" }),
         schedules: paths.map(|path| (path.clone(), describe_schedule(overview, path))).collect(),
         rows: moments.iter().rev().take(MAX_ROWS).map(|moment| Row::new(moment, &record)).collect(),
         unlisted: moments.len().saturating_sub(MAX_ROWS),

@@ -44,6 +44,7 @@ pub struct Details {
     pub restore: Option<StackRestore>,
     /// Whether an app can be started again.
     pub has_stopped: bool,
+    pub has_started: bool,
     pub names: ServiceNames,
 }
 
@@ -134,6 +135,7 @@ impl Details {
                 .filter(|lease| lease.expires > crate::time::now())
                 .map(|lease| lease.user.clone()),
             has_stopped: apps.iter().any(|app| stopped_count(app).is_some()),
+            has_started: apps.iter().any(|app| stopped_count(app).is_none()),
         }
     }
 
@@ -153,6 +155,12 @@ impl Details {
     /// The release of the button for a rollback.
     pub fn rollback_target(&self) -> Option<u64> {
         self.standing?.target
+    }
+
+    /// The last stop, start or restart, if no deploy has followed it.
+    pub fn last_step(&self) -> Option<&StackResult> {
+        let last_deploy = self.history.first().map_or(0.0, |result| result.time);
+        self.steps.iter().filter(|step| step.time > last_deploy).max_by(|a, b| a.time.total_cmp(&b.time))
     }
 
     /// The results of deploys, with the stops and starts between them, newest first.

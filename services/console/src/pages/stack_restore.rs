@@ -89,7 +89,7 @@ async fn render(
     let is_undo = wanted.target == Target::Undo;
     let title = match &wanted.target {
         Target::Moment(id) => format!("Return {name} to {id}?"),
-        Target::Undo => format!("Undo the last restore of {name}?"),
+        Target::Undo => format!("Return {name} to its former state?"),
     };
 
     let servers = UserServers::of(request)?;

@@ -166,6 +166,10 @@ impl StackPage {
         prose::command(&format!("tepui {verb} -p {}", shell_word(&self.frame.title)))
     }
 
+    fn has_next_run(&self) -> bool {
+        self.members.jobs.jobs.iter().any(|job| job.next.is_some())
+    }
+
     /// The number of members that are not listed.
     fn unlisted(&self) -> usize {
         let Members { apps, jobs } = &self.members;

@@ -158,7 +158,7 @@ pub async fn show(request: PageRequest, Path((framework, id)): Path<(String, Str
     }
 
     let name = name.unwrap_or_else(|| task_name(&task));
-    let title = format!("{name} on {}", task.hostname.as_deref().unwrap_or_default());
+    let title = format!("{name} on {}", task.hostname.as_deref().unwrap_or("a lost agent"));
     let data = link("/overview/task", &[("task_id", &id), ("framework_id", &framework)]);
     let agent_data = AgentData { directory, file, logs, files, container };
     let frame = Frame::load(&request, NavItem::Other, title, format!("GET {data}")).await;
