@@ -29,6 +29,8 @@ pub struct Stack {
     /// By the id of an app, its health check's `start_period` in seconds. The definition has only a grace period, which
     /// also covers the first interval.
     pub start_periods: BTreeMap<String, u64>,
+    /// The ids of the services whose files give no `parallelism`, so that their updates may overlap drains.
+    pub overlapping: BTreeSet<String>,
     /// By the name of a one-shot job, its restart policy. The command that runs the job applies it.
     pub retries: BTreeMap<String, Retries>,
     /// The workloads that must be [pinned](Stack::pin) to an agent.

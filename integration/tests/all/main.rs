@@ -102,6 +102,7 @@ mod third_party_clients;
 mod tls;
 mod tunnels;
 mod unreachable;
+mod update_trials;
 mod upgrade;
 mod virtual_addresses;
 mod volume_content;

@@ -79,7 +79,16 @@ impl Simulation {
             || instances.any(|(_, other)| other.config != task.config);
         let is_new = replaces && previous.config != task.config && count(previous) > 0;
         let has_checks = !task.spec.health_checks.is_empty() || !task.spec.readiness_checks.is_empty();
-        !is_new || has_checks || task.serves_from.is_some_and(|from| from + MIN_UPTIME <= self.world.now)
+        // So has one that follows another of its definition on the same host.
+        let host = |task: &Task| task.containers.as_ref().map(|(host, _)| *host);
+        let mut siblings = self.tasks.iter().filter(|(other, sibling)| {
+            other.app == id.app && sibling.config == task.config && host(sibling) == host(task)
+        });
+        let passes_before = |(other, sibling): (&InstanceId, &Task)| {
+            let deadline = if other == id { Some(self.world.now) } else { task.serves_from };
+            sibling.serves_from.zip(deadline).is_some_and(|(from, deadline)| from + MIN_UPTIME <= deadline)
+        };
+        !is_new || has_checks || siblings.any(passes_before)
     }
 
     pub(super) fn check_write(&mut self, change: &RecordChange) {

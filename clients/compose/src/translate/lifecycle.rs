@@ -33,6 +33,16 @@ fn add_label(app: &mut AppDefinition, name: &str, value: Option<String>) {
     }
 }
 
+/// Whether the user has written how many instances an update replaces at a time.
+pub(super) fn has_parallelism(service: &Service<'_>) -> bool {
+    let places: [&[&str]; 3] = [
+        &["deploy", "update_config", "parallelism"],
+        &["deploy", "labels", UPDATE_PARALLELISM_LABEL],
+        &["labels", UPDATE_PARALLELISM_LABEL],
+    ];
+    places.iter().any(|keys| service.node.find(keys).is_some())
+}
+
 fn add_update_config(app: &mut AppDefinition, service: &Service<'_>, must_stop_first: bool) {
     let setting = |key| service.node.find(&["deploy", "update_config", key]);
     let parallelism = setting("parallelism").and_then(Node::as_i64).unwrap_or(1).max(0);
@@ -280,6 +290,18 @@ mod tests {
                 translate("").objects[0].definition,
                 "it would run again"
             );
+        }
+    }
+
+    #[test]
+    fn drains_overlap_unless_the_file_gives_a_parallelism() {
+        for (keys, overlaps) in [
+            ("deploy: {replicas: 3, update_config: {order: start-first}}", true),
+            ("deploy: {update_config: {parallelism: 1}}", false),
+            ("labels: [TEPUI_UPDATE_PARALLELISM=1]", false),
+            ("deploy: {labels: {TEPUI_UPDATE_PARALLELISM: 1}}", false),
+        ] {
+            assert_eq!(stack(&web(keys)).overlapping.contains("/shop/web"), overlaps, "{keys}");
         }
     }
 }

@@ -179,6 +179,9 @@ fn assemble(context: &Context<'_>, is_literal: bool) -> Stack {
         if let Some(seconds) = health::start_period(service) {
             stack.start_periods.insert(id.clone(), seconds);
         }
+        if !service.is_job && !lifecycle::has_parallelism(service) {
+            stack.overlapping.insert(id.clone());
+        }
         stack.needs.insert(id.clone(), order::needs(service, &services));
         if service.is_job
             && let Some(retries) = retries(service.node)

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::agents::silent_agents;
+use super::evidence::fails_requests;
 use super::feed::Feed;
 use crate::Clients;
-use crate::logic::health::broken::{Broken, failing_apps};
+use crate::logic::health::broken::{Broken, failing_apps, has_no_working_instance};
 use crate::logic::planner::facts::Facts;
 use crate::logic::planner::plan::Plan;
 use crate::logic::release::{Current, choice};
@@ -18,6 +19,20 @@ pub async fn failing(clients: &Clients, plan: &Plan) -> anyhow::Result<BTreeSet<
         None => silent_agents(&clients.master).await?.into_keys().collect(),
     };
     Ok(failing_apps(status, &silent))
+}
+
+/// The apps that a plan changes, and that have no working instance or fail their clients now.
+pub async fn down(clients: &Clients, plan: &Plan) -> anyhow::Result<BTreeSet<String>> {
+    let mut apps = Feed::new(&clients.marathon, &plan.stack.name).next().await?.apps;
+    apps.retain(|app| plan.steps().any(|(object, action)| object.id == app.id && action.replaces()));
+
+    let mut down = BTreeSet::new();
+    for app in apps {
+        if has_no_working_instance(&app) || fails_requests(&clients.master, &app).await {
+            down.insert(app.id);
+        }
+    }
+    Ok(down)
 }
 
 /// The services that are broken before an apply.

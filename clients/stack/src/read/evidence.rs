@@ -69,6 +69,15 @@ pub async fn watch_requests(master: &Master, apps: &[(&App, Trigger)]) -> Vec<Re
     results
 }
 
+/// Whether a gateway reports that an app fails its requests. If that is unknown, the app counts as working.
+pub(super) async fn fails_requests(master: &Master, app: &App) -> bool {
+    let path = format!("{TRAFFIC_PATH}?path={}", escape(&app.id));
+    may_serve_routes(app)
+        && client::decoration(fetch(master, &path).await)
+            .flatten()
+            .is_some_and(|traffic| !traffic.failing.is_empty())
+}
+
 async fn watch_app(master: &Master, app: &App, trigger: Trigger) -> anyhow::Result<Requests> {
     if !may_serve_routes(app) {
         return Ok(Requests::Unremarkable);

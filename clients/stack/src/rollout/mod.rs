@@ -237,12 +237,8 @@ async fn deploy(marathon: &Marathon, plan: &Plan, steps: &[Step<'_>]) -> anyhow:
     let apps: Vec<&Definition> = changed(Kind::App).map(|(app, _)| &app.definition).collect();
     if !apps.is_empty() {
         // Never `PUT /v2/groups`, which deletes omitted apps with their persistent volumes.
-        let start_periods = changed(Kind::App).filter_map(|(app, _)| {
-            let seconds = plan.stack.start_periods.get(&app.id)?;
-            Some(format!("&startPeriod={}:{seconds}", escape(&app.id)))
-        });
-        let start_periods: String = start_periods.collect();
-        let path = format!("/v2/apps?partialUpdate=false&force={force}&awaitPorts=true{start_periods}");
+        let options: String = changed(Kind::App).map(|(app, _)| update_options(plan, app)).collect();
+        let path = format!("/v2/apps?partialUpdate=false&force={force}&awaitPorts=true{options}");
         let path = with_commit(&path, &plan.origin.commit);
 
         // The dry run has reported the warnings.
@@ -252,6 +248,22 @@ async fn deploy(marathon: &Marathon, plan: &Plan, steps: &[Step<'_>]) -> anyhow:
     }
 
     Ok(started)
+}
+
+/// The query parameters for the update of an app that its definition doesn't tell.
+fn update_options(plan: &Plan, app: &Object) -> String {
+    let id = escape(&app.id);
+    let mut options = String::new();
+    if let Some(seconds) = plan.stack.start_periods.get(&app.id) {
+        options += &format!("&startPeriod={id}:{seconds}");
+    }
+    if plan.stack.overlapping.contains(&app.id) && app.definition.count() != 1.into() {
+        options += &format!("&overlap={id}");
+    }
+    if plan.down.contains(&app.id) {
+        options += &format!("&skipTrial={id}");
+    }
+    options
 }
 
 /// Resets an app's launch delay, which makes Marathon launch it again.

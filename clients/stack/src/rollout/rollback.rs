@@ -156,6 +156,7 @@ impl Rollback {
         let (mut plan, _) = Box::pin(Draft::new(clients, &source, &options)).await?.finish(&options)?;
         Box::pin(require_artifacts(clients, &restored, &plan)).await?;
         restored.adapt(&mut plan);
+        plan.down = Box::pin(broken::down(clients, &plan)).await?;
         if !is_stored {
             // No later command could resume the return to a baseline.
             plan.settings.rollback_target = None;

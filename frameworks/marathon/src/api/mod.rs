@@ -27,6 +27,7 @@ mod metrics;
 mod networks;
 mod open_agents;
 mod overview;
+mod pace;
 mod parameters;
 mod permissions;
 pub mod pins;

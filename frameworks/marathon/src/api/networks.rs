@@ -55,6 +55,7 @@ impl Api {
                 .cloned()
                 .unwrap_or_else(PathId::root);
             let is_new = change.apps.get(&id).is_some_and(|app| app.seen.is_none());
+            let change = Change { paces: self.find_paces(request, &change).await, ..change };
             if let Some(accepted) = request.submit_change(force, change, tries).await? {
                 request.leader.claims.flush().await;
                 return Ok(Applied { id, is_new, accepted });

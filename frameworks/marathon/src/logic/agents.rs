@@ -12,8 +12,9 @@ use super::constraints::Spread;
 use super::event::{Agent, Offer};
 use super::losses::counted_instances;
 use super::place::{Mismatch, accepted_roles, avoids_gpus, has_role};
+use super::settings::Settings;
 use super::spec::Spec;
-use super::state::{Goal, LastOffer, Settings, State};
+use super::state::{Goal, LastOffer, State};
 use super::unfit::Unfit;
 
 impl State {

@@ -12,6 +12,7 @@ use model::history::Author;
 use model::{Instant, Moment};
 
 use super::event::{AppChange, Change, Limits, Target};
+use super::pace::Pace;
 use super::records::RecordChange;
 use super::resident_changes::check_change;
 use super::spec::{OnFailure, SharedSpec, Spec};
@@ -36,6 +37,7 @@ pub(super) struct NewDeployment {
     /// When to abort the deployment; `None` uses the apps' labels.
     pub limits: Option<Limits>,
     pub stop_timeout: Option<Duration>,
+    pub paces: BTreeMap<PathId, Pace>,
     /// The reason given for the deployments that it replaces.
     pub reason: String,
     pub author: Author,
@@ -58,6 +60,7 @@ impl NewDeployment {
             groups: Groups::new(),
             limits: None,
             stop_timeout: None,
+            paces: BTreeMap::new(),
             reason,
             author,
         }
@@ -82,6 +85,7 @@ impl State {
             awaits_ports,
             start_periods,
             stop_timeout,
+            paces,
             author,
         } = change;
         self.add_new_groups(&apps, &mut groups);
@@ -123,7 +127,13 @@ impl State {
         }
 
         let groups = self.set_groups(groups, out);
-        let new = NewDeployment { groups, limits, stop_timeout, ..NewDeployment::of(version, goals, author) };
+        let new = NewDeployment {
+            groups,
+            limits,
+            stop_timeout,
+            paces,
+            ..NewDeployment::of(version, goals, author)
+        };
         let deployment = self.start_deployment(now, new, out);
         if whole_group.is_none() {
             deleted.iter().for_each(|app| self.keep_group(app, out));
@@ -218,10 +228,15 @@ impl State {
         new: NewDeployment,
         out: &mut Vec<Effect>,
     ) -> DeploymentId {
-        let NewDeployment { version, goals, mut groups, limits, stop_timeout, reason, author } = new;
+        let NewDeployment { version, goals, mut groups, limits, stop_timeout, mut paces, reason, author } =
+            new;
         self.last_version = self.last_version.max(version);
         let id = DeploymentId::from_bytes(self.random.uuid());
         let DeploymentApps { apps, unfinished } = self.take_over_conflicts(now, &goals, &reason, out);
+
+        // An app that is only taken over goes on as before.
+        let taken_over = apps.iter().filter(|app| !goals.contains_key(app));
+        paces.extend(taken_over.filter_map(|app| Some((app.clone(), self.rollout(app)?.pace))));
 
         let mut previous_goals: Goals =
             apps.iter().map(|app| (app.clone(), self.desired(app).cloned())).collect();
@@ -264,6 +279,7 @@ impl State {
                 replaced,
                 limit,
                 stop_timeout,
+                pace: paces.remove(app).unwrap_or_default(),
                 groups,
             });
             self.store_app(app, out);

@@ -10,8 +10,9 @@ use routing::claims::Claim;
 
 use super::notice::Notice;
 use super::records::RecordChange;
+use super::settings::Settings;
 use super::spec::SharedSpec;
-use super::state::{Instance, Settings};
+use super::state::Instance;
 
 /// An effect of this scheduler. Its notices go to the event stream.
 pub type Effect = scheduling::Effect<Launch, RecordChange, Result<Accepted, RequestError>, Notice>;

@@ -14,6 +14,7 @@ pub use scheduling::{Agent, InverseOffer, NetworkAddresses, Offer, Status};
 
 use super::health::CheckResponse;
 use super::launch_checks::LaunchCheck;
+use super::pace::Pace;
 use super::pulls::PullOrder;
 use super::records::StoredState;
 use super::restore::{Adoption, Creation};
@@ -104,6 +105,7 @@ pub struct Change {
     pub start_periods: BTreeMap<PathId, u64>,
     /// The grace period of the instances that it stops, in place of their own.
     pub stop_timeout: Option<Duration>,
+    pub paces: BTreeMap<PathId, Pace>,
     pub author: Author,
 }
 

@@ -103,6 +103,7 @@ mod tests {
         }
         app.rollout = is_deploying.then(|| Rollout {
             stop_timeout: None,
+            pace: Default::default(),
             deployment: DeploymentId::from_bytes([0; 16]),
             version: Version::default(),
             previous: None,

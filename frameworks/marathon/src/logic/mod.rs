@@ -37,6 +37,7 @@ mod named_volumes;
 mod notice;
 mod orphans;
 mod overdue;
+mod pace;
 mod place;
 pub mod plan;
 mod port_gate;
@@ -58,6 +59,7 @@ mod roles;
 mod rollback;
 mod route_times;
 mod service_ports;
+mod settings;
 pub mod spec;
 mod stand_ins;
 mod standing;
@@ -90,6 +92,7 @@ pub use launch_delay::LaunchDelay;
 pub use losses::Loss;
 pub use named_volumes::VolumeHosts;
 pub use notice::{InstanceInfo, Notice, NoticeKind};
+pub use pace::Pace;
 pub use place::Mismatch;
 pub use port_gate::{PortGate, PortProbe};
 pub use ports::PortRequest;
@@ -100,11 +103,12 @@ pub use reservations::{Reservation, ReservationId, ReservationState, Stage};
 pub use restarts::{EndedInstance, Restarts, STABLE_AFTER};
 pub use restore::{Adoption, Creation, DiskRoots};
 pub use roles::{QuotaLimit, Quotas, RESIDENT_ROLE};
+pub use settings::Settings;
 pub use spec::{Count, SharedSpec, Spec};
 pub use standing::ReservationUse;
 pub use state::{
     App, AppState, ConfigId, Deployment, Failure, Goal, Group, Instance, InstanceState, LastOffer, PastGoal,
-    Phase, Rollout, RolloutLimit, Settings, State, View,
+    Phase, Rollout, RolloutLimit, State, View,
 };
 pub use survivors::RestorePause;
 pub use unfit::Unfit;

@@ -17,8 +17,9 @@ use scheduling::{Agent, ExternalVolume, KnownVolumes};
 
 use super::records::RecordChange;
 use super::replicas::free_replicas;
+use super::settings::Settings;
 use super::spec::{Operator, SharedSpec, Spec};
-use super::state::{AppState, Goal, Instance, InstanceState, Settings, State, View};
+use super::state::{AppState, Goal, Instance, InstanceState, State, View};
 use super::{Effect, Target};
 
 /// Stored record of the hosts where an app has used each of its named volumes, by the volume's path.

@@ -52,6 +52,8 @@ pub struct Plan {
     /// Instances to kill, the most urgent first.
     pub kill: Vec<usize>,
     pub launch: u32,
+    /// Further launches beside instances that drain. If no agent has room for them, nothing is missing.
+    pub early_launch: u32,
     /// The instances match the goal: there is nothing to do and nothing to wait for.
     pub converged: bool,
 }
@@ -63,6 +65,8 @@ pub struct PlanGoal<'a> {
     pub spec: &'a Spec,
     /// An old instance stops before a new one starts: the app runs on every agent, or instances have chosen addresses.
     pub in_place: bool,
+    /// Old instances that drain don't hold back their successors, up to this many instances above `count`.
+    pub overlap: u32,
 }
 
 impl PlanGoal<'_> {
@@ -181,7 +185,16 @@ pub fn plan(goal: PlanGoal<'_>, instances: &[InstanceView]) -> Plan {
     let kept = to_u32(keep.iter().filter(|i| !is_killed[**i]).count());
     // The agent of an unconfirmed instance may be back.
     let present = to_u32(instances.iter().filter(|i| !i.is_given_up || !i.is_confirmed).count());
-    let launch = count.saturating_sub(kept).min(ceiling.saturating_sub(present));
+    let launches_below = |ceiling: u32| count.saturating_sub(kept).min(ceiling.saturating_sub(present));
+    let launch = launches_below(ceiling);
+
+    let is_draining = |(i, view): &(usize, &InstanceView)| {
+        !view.up_to_date && view.reachable && (view.stopping || is_killed[*i])
+    };
+    let draining = to_u32(instances.iter().enumerate().filter(is_draining).count());
+    let overlap =
+        if ceiling > count { draining.min(goal.overlap.saturating_sub(ceiling - count)) } else { 0 };
+    let early_launch = launches_below(ceiling.saturating_add(overlap)) - launch;
 
     let is_gone = |i: &InstanceView| i.is_given_up || (i.stopping && !i.reachable);
     let serves_goal =
@@ -189,7 +202,7 @@ pub fn plan(goal: PlanGoal<'_>, instances: &[InstanceView]) -> Plan {
     // A deployment doesn't wait for instances that have no place to move to.
     let is_complete = kept + to_u32(moving.len()) == count;
     let converged = kill.is_empty() && is_complete && instances.iter().all(|i| is_gone(i) || serves_goal(i));
-    Plan { kill, launch, converged }
+    Plan { kill, launch, early_launch, converged }
 }
 
 /// The position in `current` from which instances are surplus: after `count` confirmed ones. An unconfirmed instance may be
@@ -310,7 +323,7 @@ mod tests {
 
     /// `expect` is (kills, launches).
     fn check(count: u32, (min, over): (u32, u32), instances: &str, expect: (usize, u32)) {
-        let wanted = PlanGoal { count, spec: &spec(min, over), in_place: false };
+        let wanted = PlanGoal { count, spec: &spec(min, over), in_place: false, overlap: 0 };
         let plan = plan(wanted, &views(instances));
         assert_eq!((plan.kill.len(), plan.launch), expect, "{count} {min}/{over} {instances}");
     }
@@ -318,7 +331,10 @@ mod tests {
     #[test]
     fn in_place_update_stops_old_instances_first() {
         let check = |min, instances: &str, expect: (usize, u32)| {
-            let plan = plan(PlanGoal { count: 4, spec: &spec(min, 100), in_place: true }, &views(instances));
+            let plan = plan(
+                PlanGoal { count: 4, spec: &spec(min, 100), in_place: true, overlap: 0 },
+                &views(instances),
+            );
             assert_eq!((plan.kill.len(), plan.launch), expect, "{min} {instances}");
         };
         check(100, "|SSSS", (1, 0));
@@ -326,7 +342,7 @@ mod tests {
         check(100, "|SSS", (0, 1));
         check(50, "|SSSS", (2, 0));
         check(100, "SSu", (0, 2));
-        let single = PlanGoal { count: 1, spec: &spec(100, 100), in_place: true };
+        let single = PlanGoal { count: 1, spec: &spec(100, 100), in_place: true, overlap: 0 };
         assert_eq!(plan(single, &views("|S")).kill, [0]);
         assert_eq!((plan(single, &views("|x")).launch, plan(single, &views("")).launch), (0, 1));
     }
@@ -395,7 +411,7 @@ mod tests {
         }
         check(1, (0, 0), "?SS", (2, 0));
 
-        let goal = PlanGoal { count: 1, spec: &spec(0, 0), in_place: false };
+        let goal = PlanGoal { count: 1, spec: &spec(0, 0), in_place: false, overlap: 0 };
         let mut replicas = views("?S");
         replicas.iter_mut().for_each(|replica| replica.number = 1);
         assert!(plan(goal, &replicas).kill.is_empty());
@@ -413,7 +429,7 @@ mod tests {
     fn kill_selection_picks_youngest_or_oldest_first() {
         let kill = |kill_selection, instances: &str| {
             let spec = Spec { kill_selection, ..spec(100, 100) };
-            plan(PlanGoal { count: 2, spec: &spec, in_place: false }, &views(instances)).kill
+            plan(PlanGoal { count: 2, spec: &spec, in_place: false, overlap: 0 }, &views(instances)).kill
         };
         assert_eq!(kill(KillSelection::YoungestFirst, "SSSS"), [3, 2]);
         assert_eq!(kill(KillSelection::OldestFirst, "SSSS"), [0, 1]);
@@ -428,7 +444,8 @@ mod tests {
         for (instance, group) in instances.iter_mut().zip([1, 1, 1, 1, 2, 3]) {
             instance.group = group;
         }
-        let killed = plan(PlanGoal { count: 4, spec: &spec(0, 0), in_place: false }, &instances).kill;
+        let killed =
+            plan(PlanGoal { count: 4, spec: &spec(0, 0), in_place: false, overlap: 0 }, &instances).kill;
         assert_eq!(killed, [3, 2], "of the largest group, the youngest first");
     }
 }

@@ -29,8 +29,9 @@ use super::Effect;
 use super::health::Health;
 use super::losses::counted_instances;
 use super::plan::InstanceView;
+use super::settings::Settings;
 use super::spec::Spec;
-use super::state::{Failure, Goal, InstanceState, Phase, Settings, State, Timer, instances_of};
+use super::state::{Failure, Goal, InstanceState, Phase, State, Timer, instances_of};
 
 /// Most old instances that a survey asks about.
 const MAX_SURVEYED: usize = 3;

@@ -63,7 +63,7 @@ impl State {
         let in_place = on_all_agents || self.must_stop_old_first(spec, &ids, &views);
         let goal_count =
             self.count_to_keep(id, count, &ids, &views).saturating_sub(app.record.exits.finished());
-        let mut plan = plan(PlanGoal { count: goal_count, spec, in_place }, &views);
+        let mut plan = plan(PlanGoal { count: goal_count, spec, in_place, overlap: app.overlap() }, &views);
         // Before the first offer the number of agents is unknown.
         let is_count_unknown = on_all_agents && count == 0 && self.last_offers.is_empty();
         plan.converged &= !is_count_unknown;
@@ -81,7 +81,7 @@ impl State {
         let is_delayed = retry_at > now;
         let wakeup = if is_delayed { earlier_of(wakeup, retry_at) } else { wakeup };
         self.timers.extend(wakeup.map(|when| (when, Timer::ReconcileApp(id.clone()))));
-        let launch_count = self.limit_to_places(id, spec, count, plan.launch);
+        let launch_count = self.limit_to_places(id, spec, count, plan.launch + plan.early_launch);
         let launch_count = self.limit_to_gaps(now, id, launch_count);
         let launch_count = self.limit_to_replicas(id, goal, launch_count);
         let must_wait = is_delayed || self.cluster_ends || self.awaits_network_owner(id);
@@ -187,7 +187,7 @@ impl State {
         spec: &Spec,
     ) -> (Vec<InstanceId>, Vec<InstanceView>, Option<Instant>) {
         let in_deployment = app.record.rollout.is_some() || self.moves.apps.contains(id);
-        let mut trial = Trial::of(&self.settings, &self.instances, id, app);
+        let trial = Trial::of(&self.settings, &self.instances, id, app);
 
         let mut ids = Vec::new();
         let mut views = Vec::new();
@@ -197,7 +197,7 @@ impl State {
             let is_reachable = !instance.is_unreachable();
             let mut availability = self.availability(now, instance, in_deployment);
             if availability == Availability::Serving
-                && let Some(end) = trial.as_mut().and_then(|trial| trial.end(instance))
+                && let Some(end) = trial.as_ref().and_then(|trial| trial.end(instance))
                 && end > now
             {
                 // If the start was reported late, the instance may have passed its trial long ago.

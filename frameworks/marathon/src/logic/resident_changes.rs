@@ -1,8 +1,9 @@
 //! Refuses changes of resident apps that are incompatible with their reservations.
 
 use super::RequestError;
+use super::settings::Settings;
 use super::spec::{DiskType, Spec};
-use super::state::{AppState, Settings};
+use super::state::AppState;
 
 /// Checks the change of an app's definition. Another role needs `force`.
 pub(super) fn check_change(

@@ -7,8 +7,9 @@ use model::Milli;
 
 use super::deploy::Groups;
 use super::event::AppChange;
+use super::settings::Settings;
 use super::spec::Spec;
-use super::state::{Group, Settings, State};
+use super::state::{Group, State};
 use super::{Effect, RequestError};
 
 /// The role of resident apps that would have `*`, for which nothing can be reserved.

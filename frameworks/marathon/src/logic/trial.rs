@@ -3,16 +3,20 @@
 //!
 //! Marathon counts an instance without health checks as soon as it is running, so a program in a crash loop would
 //! replace every healthy instance.
+//!
+//! A program that has passed on a host is trusted there, so later instances on that host follow as soon as they are ready.
+//! That and a [faster pace](super::pace) end with the first failure, and never shorten a delay that a user has chosen.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::{InstanceId, PathId};
-use model::{CowMap, Instant};
+use model::{AgentId, CowMap, Instant};
 
 use super::losses::counted_instances;
+use super::settings::Settings;
 use super::spec::Count;
-use super::state::{AppState, ConfigId, Goal, InstanceState, Phase, Settings, State};
+use super::state::{AppState, ConfigId, Goal, InstanceState, Phase, State};
 
 /// The longest trial of apps with health or readiness checks. Programs that crash after a few seconds pass these, too.
 const MAX_TRIAL_WITH_CHECKS: Duration = Duration::from_secs(5);
@@ -27,35 +31,63 @@ pub(super) struct Trial<'a> {
     proven: Option<&'a Goal>,
     /// The config of the app's oldest instance that has started.
     oldest: Option<ConfigId>,
-    /// Cached trial period of each config.
+    /// The trial period of each config.
     delays: BTreeMap<ConfigId, Duration>,
-    default_delay: Duration,
+    /// When the first instance of the active goal has passed on each agent, if later ones need no trial.
+    passes: BTreeMap<&'a AgentId, Instant>,
 }
 
 impl<'a> Trial<'a> {
     /// `None` if no deployment changes the app.
     pub(super) fn of(
         settings: &Settings,
-        instances: &CowMap<InstanceId, InstanceState>,
+        instances: &'a CowMap<InstanceId, InstanceState>,
         id: &PathId,
         app: &'a AppState,
     ) -> Option<Trial<'a>> {
         let rollout = app.record.rollout.as_ref()?;
         // All instances that have ever started count: a new leader doesn't know yet which of them still run.
-        let started = counted_instances(instances, id).filter(|(_, instance)| instance.has_started());
-        let oldest = started.min_by_key(|(_, instance)| instance.record.launched);
+        let started = || {
+            counted_instances(instances, id)
+                .map(|(_, instance)| instance)
+                .filter(|instance| instance.has_started())
+        };
+        let oldest = started().min_by_key(|instance| instance.record.launched);
+
+        let mut delays = BTreeMap::new();
+        for instance in started() {
+            delays
+                .entry(instance.record.config)
+                .or_insert_with(|| ready_delay(instance, settings.ready_delay));
+        }
+
+        let mut passes = BTreeMap::new();
+        if let Some(goal) = &app.record.active
+            && let Some(delay) = delays.get_mut(&goal.config)
+            && !settings.is_ready_delay_chosen
+            && goal.spec.options().ready_delay.is_none()
+            && !app.has_failed()
+        {
+            *delay = rollout.pace.max_trial.map_or(*delay, |limit| limit.min(*delay));
+            for instance in started().filter(|instance| works(instance, goal)) {
+                let Some(started) = instance.started_at else { continue };
+                let pass = passes.entry(&instance.record.agent.id).or_insert(started + *delay);
+                *pass = (started + *delay).min(*pass);
+            }
+        }
+
         Some(Trial {
             app,
             proven: rollout.proven(),
-            oldest: oldest.map(|(_, instance)| instance.record.config),
-            delays: BTreeMap::new(),
-            default_delay: settings.ready_delay,
+            oldest: oldest.map(|instance| instance.record.config),
+            delays,
+            passes,
         })
     }
 
     /// When a running instance begins to count as serving. First starts and scaling replace nothing, so they have no
     /// trial: `None`.
-    pub(super) fn end(&mut self, instance: &InstanceState) -> Option<Instant> {
+    pub(super) fn end(&self, instance: &InstanceState) -> Option<Instant> {
         let config = instance.record.config;
         if self.proven.is_some_and(|proven| proven.config == config) {
             return None;
@@ -64,8 +96,11 @@ impl<'a> Trial<'a> {
         if !replaces_proven && self.oldest.is_none_or(|oldest| oldest == config) {
             return None;
         }
-        let default_delay = self.default_delay;
-        let delay = *self.delays.entry(config).or_insert_with(|| ready_delay(instance, default_delay));
+        if self.passes.get(&instance.record.agent.id).is_some_and(|pass| *pass <= instance.launched_at) {
+            return None;
+        }
+
+        let delay = *self.delays.get(&config)?;
         let started = instance.started_at?;
         // After a failure, all young instances of the same config are on trial again.
         let failure = self.app.last_failure.as_ref().filter(|failure| failure.config == config);
@@ -75,24 +110,26 @@ impl<'a> Trial<'a> {
     }
 }
 
+/// Whether an instance runs the goal, and has passed all its checks.
+fn works(instance: &InstanceState, goal: &Goal) -> bool {
+    instance.record.config == goal.config
+        && instance.phase == Phase::Running
+        && !instance.record.awaits_readiness
+        && !instance.awaits_ports()
+        && instance.record.healthy.unwrap_or(instance.spec.health_checks.is_empty())
+}
+
 impl State {
     /// Before the next update, counts a goal as reached if only its instances run and none has failed. A rollback must
     /// not skip it, since it may have migrated the data.
     pub(super) fn end_trial_early(&mut self, id: &PathId) {
         let Some(app) = self.apps.get_mut(id) else { return };
         let Some(goal) = &app.record.active else { return };
-        let serves = |instance: &InstanceState| {
-            instance.record.config == goal.config
-                && instance.phase == Phase::Running
-                && !instance.record.awaits_readiness
-                && !instance.awaits_ports()
-                && instance.record.healthy.unwrap_or(instance.spec.health_checks.is_empty())
-        };
         let staying =
             || counted_instances(&self.instances, id).filter(|(_, instance)| !instance.record.is_stopping());
         let count = goal.count.number().unwrap_or(app.agents).max(1);
         if staying().count() >= count as usize
-            && staying().all(|(_, instance)| serves(instance))
+            && staying().all(|(_, instance)| works(instance, goal))
             && app.last_failure.as_ref().is_none_or(|failure| failure.config != goal.config)
             && let Some(rollout) = &mut app.record.rollout
         {

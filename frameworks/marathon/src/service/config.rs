@@ -66,6 +66,7 @@ impl Config {
             accepted_roles: accepted_roles(flags, &service.role)?,
             drain_delay: delay(&flags.drain_delay, MAX_DRAIN_DELAY)?,
             ready_delay: delay(&flags.ready_delay, MAX_READY_DELAY)?,
+            is_ready_delay_chosen: flags.ready_delay.is_given(),
             launch_timeout: duration_flag(&flags.task_launch_timeout, Duration::from_millis(1))?,
             env_vars_prefix: flags.env_vars_prefix.non_empty().map(str::to_owned),
             service_ports: service_ports(flags)?,

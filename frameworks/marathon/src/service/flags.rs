@@ -54,7 +54,8 @@ model::flags! {
         /// immediately. Plain numbers are seconds. Apps override it with the label TEPUI_DRAIN_DELAY.
         drain_delay: Duration = "5secs",
         /// How long a new instance must run in a rolling update before an old one is stopped; at most 5 s for apps with
-        /// health or readiness checks. Plain numbers are seconds. Apps override it with the label TEPUI_READY_DELAY.
+        /// health or readiness checks. Unless you give it, only the first instances on each host wait. Plain numbers are
+        /// seconds. Apps override it with the label TEPUI_READY_DELAY.
         ready_delay: Duration = "10secs",
         /// Timeout for an instance to start, after which it is killed and replaced. The image pull doesn't count. Plain
         /// numbers are milliseconds.

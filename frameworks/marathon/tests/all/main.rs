@@ -27,6 +27,7 @@ mod named_volumes;
 mod networks;
 mod overdue;
 mod overview;
+mod pace;
 mod pins;
 mod pod_definitions;
 mod pods;

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use api::PathId;
-use client::{App, StackStatus};
+use api::{PathId, Version};
+use client::{App, Instance, StackStatus};
 use compose::stack::{Kind, Object};
 use model::stacks::{INTERRUPTED, NOT_FINISHED, StackRecord};
 
@@ -20,6 +20,9 @@ use crate::logic::release::Release;
 
 /// How long a deploy waits for an excused service, which it may have repaired.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// An instance that had run this long when another one failed is no part of a crash loop.
+const LONG_RUN: Duration = Duration::from_secs(30);
 
 /// The services that don't work before a deploy, and that it doesn't change.
 #[derive(Clone, Debug, Default)]
@@ -138,6 +141,19 @@ pub fn failing_apps(status: StackStatus, silent: &[String]) -> BTreeSet<String> 
         }
     }
     failing
+}
+
+/// Whether no instance runs and is healthy. In a crash loop, only one counts that has long outlasted the others.
+pub fn has_no_working_instance(app: &App) -> bool {
+    let time = |text: &str| text.parse::<Version>().ok().map(Version::time);
+    let last_failure = app.last_task_failure.as_ref().and_then(|failure| time(&failure.timestamp));
+    let works = |task: &Instance| {
+        let is_old = time(&task.started_at)
+            .zip(last_failure)
+            .is_none_or(|(start, failure)| start + LONG_RUN < failure);
+        task.is_running() && task.is_healthy() != Some(false) && (is_old || app.progress.state != "crashing")
+    };
+    !app.tasks.iter().any(works)
 }
 
 /// The services whose failure isn't due to a deploy since `release`. `unchanged` are those that still have its definitions.
@@ -438,5 +454,23 @@ mod tests {
 
         target.failures.insert("2027".to_owned());
         assert!(limits.is_reached(&app("TASK_RUNNING"), &target, now + RECOVERY_TIMEOUT));
+    }
+
+    #[test]
+    fn one_working_instance_keeps_the_trial_of_a_rollback() {
+        let task = |minute: u8, alive: bool| json!({"state": "TASK_RUNNING", "startedAt": format!("2027-01-01T00:0{minute}:00.000Z"), "healthCheckResults": [{"alive": alive}]});
+        for (state, tasks, is_down) in [
+            ("delayed", vec![], true),
+            ("unhealthy", vec![task(0, false), task(0, false)], true),
+            ("unhealthy", vec![task(0, false), task(0, true)], false),
+            ("crashing", vec![task(5, true), task(6, true)], true),
+            ("crashing", vec![task(0, true), task(6, true)], false),
+            ("running", vec![task(5, true)], false),
+        ] {
+            let failure = json!({"timestamp": "2027-01-01T00:05:02.000Z"});
+            let mut app: App = client::view(&json!({"tasks": tasks, "lastTaskFailure": failure}));
+            app.progress.state = state.to_owned();
+            assert_eq!(has_no_working_instance(&app), is_down, "{state} {tasks:?}");
+        }
     }
 }

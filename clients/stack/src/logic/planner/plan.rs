@@ -121,6 +121,8 @@ pub struct Plan {
     pub dependencies: BTreeMap<String, BTreeSet<String>>,
     /// It is read after the planning, which may take minutes.
     pub broken: Broken,
+    /// In a rollback, the apps that fail as a whole. A trial of their new instances would protect nothing.
+    pub down: BTreeSet<String>,
     /// The indexes of the apps and pods with [unrecognized](crate::logic::definitions::unrecognized) instances.
     pub unrecognized: Vec<usize>,
     /// The roles of one-shot jobs, and of the apps and pods that get a new one.

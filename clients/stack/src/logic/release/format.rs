@@ -89,6 +89,9 @@ pub struct Traits {
     pub is_resident: bool,
     /// See [`Stack::host_users`].
     pub uses_host: bool,
+    /// See [`Stack::overlapping`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub overlaps_drains: bool,
     pub awaited_health: Vec<String>,
     pub fixed_host_ports: Vec<u16>,
     /// The names of its images, with their digests if those are known.
@@ -301,6 +304,7 @@ fn capture_object(
         one_shot,
         is_resident: deployed.volumes.is_some(),
         uses_host: index.is_some_and(|index| stack.host_users.contains(&index)),
+        overlaps_drains: stack.overlapping.contains(&key.id),
         fixed_host_ports: ports.map(|fixed| fixed.port).collect(),
         images: match key.kind {
             Kind::App => images(&deployed.definition, &definition),

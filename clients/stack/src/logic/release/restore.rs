@@ -213,6 +213,9 @@ fn add_object(stack: &mut Stack, stored: &StoredObject, location: &Location) {
     if traits.uses_host {
         stack.host_users.push(index);
     }
+    if traits.overlaps_drains {
+        stack.overlapping.insert(stored.id.clone());
+    }
 }
 
 /// Whether the files with these [services](Origin::services) define an app or a pod.

@@ -14,8 +14,9 @@ use crate::logic::event::Agent;
 use crate::logic::failing_agents::{AvoidedAgents, FailingAgents};
 use crate::logic::named_volumes::VolumePlaces;
 use crate::logic::pulls::AppPulls;
+use crate::logic::settings::Settings;
 use crate::logic::spec::Spec;
-use crate::logic::state::{Goal, Settings, State};
+use crate::logic::state::{Goal, State};
 
 /// The best offer has the smallest rank. Ranks are compared field by field, in this order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -27,9 +27,10 @@ use super::ports;
 use super::quota_spread::AgentSearch;
 use super::records::RecordChange;
 use super::reserved_offers::{Reserved, pick_disks};
+use super::settings::Settings;
 use super::spec::{Environment, plain_variables};
 use super::spec::{PodContainer, Spec};
-use super::state::{Goal, Instance, InstanceState, LastOffer, PendingLaunch, Settings, State, instances_of};
+use super::state::{Goal, Instance, InstanceState, LastOffer, PendingLaunch, State, instances_of};
 use super::{Effect, Launch};
 use matcher::Matcher;
 

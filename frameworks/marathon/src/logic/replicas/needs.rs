@@ -6,8 +6,8 @@ use model::replicas::{Need, ReplicaRecord};
 use crate::logic::amounts::{Amounts, whole};
 use crate::logic::place::{accepted, accepted_roles};
 use crate::logic::ports::PortRequest;
+use crate::logic::settings::Settings;
 use crate::logic::spec::Spec;
-use crate::logic::state::Settings;
 
 fn scalars(spec: &Spec) -> [(&'static str, Milli); 4] {
     [("cpus", spec.cpus), ("mem", spec.mem), ("disk", spec.disk), ("gpus", whole(spec.gpus))]

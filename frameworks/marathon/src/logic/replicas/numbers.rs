@@ -69,8 +69,11 @@ impl State {
         }
 
         // A single instance keeps its host name, even if it starts beside its predecessor.
+        // Otherwise an outdated one has its number, and so its address, until it has drained.
         let others = instances_of(&self.instances, id).filter(|(other, instance)| {
-            count > 1 && (!instance.record.is_stopping() || self.passes_root_on(other, instance))
+            let record = &instance.record;
+            let is_overlapped = record.config != goal.config && self.overlaps_drains(id);
+            count > 1 && (!record.is_stopping() || is_overlapped || self.passes_root_on(other, instance))
         });
         let mut taken: BTreeSet<u32> =
             others.map(|(_, instance)| instance.record.replica.unwrap_or(1)).collect();
@@ -84,6 +87,10 @@ impl State {
                 .is_some_and(|previous| previous.config == goal.config && previous.count != goal.count);
         let first = if is_added { taken.last().copied().unwrap_or(1) } else { 1 };
         (first..=u32::MAX).find(|number| !taken.contains(number))
+    }
+
+    fn overlaps_drains(&self, id: &PathId) -> bool {
+        self.apps.get(id).is_some_and(|app| app.overlap() > 0)
     }
 
     /// Numbers the running instances that an earlier version has launched, or that have survived a restore.

@@ -23,7 +23,7 @@ impl View {
         let exits = if is_held { Default::default() } else { app.record.exits.clone() };
 
         let uptime = required_uptime(now, app, goal);
-        let mut trial = Trial::of(&self.settings, &self.instances, id, app);
+        let trial = Trial::of(&self.settings, &self.instances, id, app);
         let mut watched_until = now.instant;
         let mut is_unhealthy = false;
         for (_, instance) in self.counted_instances(id) {
@@ -33,7 +33,7 @@ impl View {
                 continue;
             }
             is_unhealthy |= instance.health() == Health::Failing;
-            let trial_end = trial.as_mut().and_then(|trial| trial.end(instance));
+            let trial_end = trial.as_ref().and_then(|trial| trial.end(instance));
             watched_until = watched_until.max(started + uptime).max(trial_end.unwrap_or(now.instant));
         }
 
