@@ -30,6 +30,11 @@ const PLACEHOLDERS: [&str; 6] = [".gitkeep", ".keep", ".gitignore", ".placeholde
 /// The SHA-256 of no bytes.
 const EMPTY_HASH: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
+/// Enough of a hash to tell a file from its earlier version.
+pub fn short_hash(hash: &str) -> &str {
+    if hash.starts_with(LINK) { hash } else { hash.get(..16).unwrap_or(hash) }
+}
+
 /// Whether the volume with this path stands for a writable directory or file of a project.
 pub fn is_project_volume(volume: &str) -> bool {
     volume.rsplit('/').next().and_then(|name| name.split('.').next()) == Some("bind")
@@ -160,6 +165,8 @@ impl CopiedFiles {
 pub struct CopiedFiles {
     /// The files that came from the project, each with whether it has been kept as data.
     pub files: BTreeMap<String, bool>,
+    /// The [`short_hash`] with which each of them was copied, in their order. An agent of 74e92c32f tells none.
+    pub hashes: Vec<String>,
     /// Whether a container has added, changed or deleted a file. Only `inspect` tells.
     pub is_written: bool,
 }

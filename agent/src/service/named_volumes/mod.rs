@@ -31,6 +31,7 @@ mod provisional;
 mod receipt;
 mod replace;
 mod reports;
+mod staged;
 mod subpath;
 mod tmpfs;
 mod tree;

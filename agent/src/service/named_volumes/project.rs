@@ -11,14 +11,15 @@ use std::path::{Path, PathBuf};
 use model::named_volumes::VolumePath;
 use model::project_files::{
     CopiedDirectory, CopiedFiles, Dropped, LINK, Listing, MAX_LARGE_BYTES, MAX_LARGE_ENTRIES, Owners,
-    Verdict, Writes, judge,
+    Verdict, Writes, judge, short_hash,
 };
 
 use super::project_records::{Copied, OwnAccess, Record, load, store};
-use super::project_source::{Content, Entries, ProjectSource, hash};
+use super::project_source::{Entries, ProjectSource, hash};
+use super::staged::StagedFiles;
 use super::tree::{Access, Found, Tree, inside, is_obstructed};
 use super::{NamedVolumeError, NamedVolumes};
-use crate::service::checkpoint::{Directories, failed};
+use crate::service::checkpoint::{Directories, failed, remove_tree};
 use crate::service::random::random;
 use crate::service::trash::Trash;
 use crate::service::volume_dirs::DESTROYED;
@@ -127,7 +128,7 @@ impl Locked {
     /// The copied files by the record. The volume isn't inspected, so `is_written` is always false.
     fn list(&self) -> CopiedFiles {
         let files = self.record.files.iter().map(|(path, copied)| (path.clone(), copied.is_kept));
-        CopiedFiles { files: files.collect(), is_written: false }
+        CopiedFiles { files: files.collect(), ..CopiedFiles::default() }
     }
 
     /// Decides what to do with the project's file whose hash is `new_hash`. `None` if the path is obstructed: a directory is
@@ -233,7 +234,7 @@ impl Locked {
 
     /// Carries the changes out, and notes them in the record.
     fn write(&mut self, entries: &Entries, changes: &Changes, copy: &Target<'_>) -> io::Result<()> {
-        let tree = &self.tree;
+        let tree = &self.tree.for_changes(changes.written.len() + changes.removed.len())?;
         if self.record.files.is_empty() && !copy.keeps_owners {
             // A new volume is filled from the image, with its owners. The runtime gives only root's to the user.
             let owned_directories = entries.directories.iter().filter(|(_, owner)| owner.is_some());
@@ -254,67 +255,79 @@ impl Locked {
             if copied.is_kept { has_entry(tree, path) } else { entries.files.contains_key(path) }
         });
 
-        self.write_files(entries, changes, copy.keeps_owners)?;
-        self.create_directories(entries, copy)
+        self.write_files(tree, entries, changes, copy)?;
+        create_directories(tree, entries, copy)?;
+        tree.sync_all()
     }
 
     /// Writes and records the project's files, except those with a conflict.
-    fn write_files(&mut self, entries: &Entries, changes: &Changes, keeps_owners: bool) -> io::Result<()> {
-        let tree = &self.tree;
+    fn write_files(
+        &mut self,
+        tree: &Tree,
+        entries: &Entries,
+        changes: &Changes,
+        copy: &Target<'_>,
+    ) -> io::Result<()> {
+        let mut staged = StagedFiles::new(tree, copy.staging)?;
         for (path, (content, new)) in &entries.files {
             if changes.conflicts.contains(path) {
                 continue;
             }
 
             let last = self.record.files.get(path);
-            let access = access(last, new, keeps_owners);
-            match changes.written.get(path) {
-                // A running container may have added files to a directory that the project replaces.
-                Some(false) if has_entry(tree, path) && !changes.obstructed.contains(path) => continue,
-                Some(false) if has_entry(tree, path) => {
-                    tree.move_aside(Path::new(path), &format!(".replaced-{}", hex::encode(random::<4>())))?;
-                }
-                Some(_) => {}
+            let access = access(last, new, copy.keeps_owners);
+            let Some(&replaces) = changes.written.get(path) else {
                 // The content stays, but the mode or the owner may have changed.
-                None => {
-                    let last_access =
-                        last.map_or((false, None), |last| (last.is_executable, last.own_access));
-                    if last_access != (new.is_executable, new.own_access) {
-                        tree.set_access(path, access)?;
-                    }
-                    self.record.files.insert(path.clone(), new.clone());
-                    continue;
+                if last.map_or((false, None), |last| (last.is_executable, last.own_access))
+                    != (new.is_executable, new.own_access)
+                {
+                    tree.set_access(path, access)?;
                 }
-            }
+                if last != Some(new) {
+                    self.record.files.insert(path.clone(), new.clone());
+                }
+                continue;
+            };
 
-            match content {
-                Content::Bytes(bytes) => tree.write(path, &bytes[..], access)?,
-                Content::File(file) => tree.write(path, File::open(file)?, access)?,
-                Content::Link(target) => tree.write_link(path, target)?,
+            if changes.obstructed.contains(path) && has_entry(tree, path) {
+                tree.move_aside(Path::new(path), &format!(".replaced-{}", hex::encode(random::<4>())))?;
             }
-            self.record.files.insert(path.clone(), new.clone());
+            match staged.add(path, content, access, replaces) {
+                // A running container has put a file in place of a directory.
+                Err(error) if is_obstructed(&error) && !replaces => {}
+                added => added?,
+            }
         }
+
+        for path in staged.place()? {
+            self.record.files.insert(path.to_owned(), entries.files[path].1.clone());
+        }
+        let is_skipped = |(path, (_, new)): &(&String, &(_, Copied))| {
+            self.record.files.get(*path).is_none_or(|last| last.hash != new.hash)
+        };
+        let skipped = entries.files.iter().filter(is_skipped).map(|(path, _)| path.clone()).collect();
+        self.record.skipped = (!self.record.layers.is_empty()).then_some(skipped);
         Ok(())
     }
+}
 
-    /// Creates the project's directories unless they are obstructed, and initializes their owners.
-    fn create_directories(&self, entries: &Entries, copy: &Target<'_>) -> io::Result<()> {
-        let empty_directories = copy.about.empty.iter().map(Path::new);
-        for directory in entries.directories.keys().map(PathBuf::as_path).chain(empty_directories) {
-            if let Err(error) = self.tree.directory(directory, true)
-                && !is_obstructed(&error)
-            {
-                return Err(error);
-            }
+/// Creates the project's directories unless they are obstructed, and initializes their owners.
+fn create_directories(tree: &Tree, entries: &Entries, copy: &Target<'_>) -> io::Result<()> {
+    let empty_directories = copy.about.empty.iter().map(Path::new);
+    for directory in entries.directories.keys().map(PathBuf::as_path).chain(empty_directories) {
+        if let Err(error) = tree.directory(directory, true)
+            && !is_obstructed(&error)
+        {
+            return Err(error);
         }
-
-        for (path, owner) in &entries.directories {
-            if let Some(owner) = *owner {
-                self.tree.initialize_access(path, owner, copy.keeps_owners)?;
-            }
-        }
-        Ok(())
     }
+
+    for (path, owner) in &entries.directories {
+        if let Some(owner) = *owner {
+            tree.initialize_access(path, owner, copy.keeps_owners)?;
+        }
+    }
+    Ok(())
 }
 
 fn is_binary(file: io::Take<File>) -> io::Result<bool> {
@@ -332,6 +345,8 @@ fn has_entry(tree: &Tree, path: &str) -> bool {
 struct Target<'a> {
     about: &'a CopiedDirectory,
     keeps_owners: bool,
+    /// An empty directory for the files on their way.
+    staging: &'a Path,
 }
 
 /// Chooses the mode and owner of a written file. It keeps those that a container has set, until the project changes them.
@@ -419,7 +434,9 @@ impl NamedVolumes {
         inspects: bool,
     ) -> Result<CopiedFiles, NamedVolumeError> {
         self.with_project(path, |volume| {
-            Ok(CopiedFiles { is_written: inspects && volume.is_written(about), ..volume.list() })
+            let hashes =
+                volume.record.files.values().map(|copied| short_hash(&copied.hash).to_owned()).collect();
+            Ok(CopiedFiles { is_written: inspects && volume.is_written(about), hashes, ..volume.list() })
         })
     }
 
@@ -481,7 +498,7 @@ impl NamedVolumes {
             return Ok(());
         }
 
-        let entries = source.read().map_err(failure)?;
+        let entries = source.read(&old_record).map_err(failure)?;
         let mut forced = stored_forced.clone();
         let changes = volume.plan(&entries, &about, &mut forced).map_err(failure)?;
 
@@ -491,7 +508,11 @@ impl NamedVolumes {
             self.keep_in_trash(path, &volume.tree, &Vec::from_iter(replaced.chain(&changes.removed)))?;
         }
 
-        volume.write(&entries, &changes, &Target { about: &about, keeps_owners }).map_err(failure)?;
+        let staging = self.make_staging()?;
+        let written =
+            volume.write(&entries, &changes, &Target { about: &about, keeps_owners, staging: &staging });
+        remove_tree(&staging)?;
+        written.map_err(failure)?;
         if !changes.conflicts.is_empty() {
             // `tepui apply` refuses these, but a restart or a rollback must not fail.
             tracing::warn!(volume = %path, files = changes.conflicts.len(), "keeping files that a container has changed");
@@ -531,6 +552,13 @@ impl NamedVolumes {
         Ok(())
     }
 
+    /// After a crash, the agent's next start deletes what is in this directory.
+    fn make_staging(&self) -> Result<PathBuf, NamedVolumeError> {
+        let staging = self.paths.work_dir().join(DESTROYED).join(hex::encode(random::<8>()));
+        Directories::default().make(&staging)?;
+        Ok(staging)
+    }
+
     /// Links files into the trash, as a volume `NAME.replaced`.
     fn keep_in_trash(
         &self,
@@ -541,9 +569,7 @@ impl NamedVolumes {
         if files.is_empty() {
             return Ok(());
         }
-        // After a crash, the agent's next start deletes what is in this directory.
-        let staging = self.paths.work_dir().join(DESTROYED).join(hex::encode(random::<8>()));
-        Directories::default().make(&staging)?;
+        let staging = self.make_staging()?;
         let linked = Tree::open(&staging).and_then(|into| tree.link_all(files, &into, "data"));
         linked.map_err(|error| failed("write", &staging, error))?;
         let name = format!("{path}.replaced").parse().unwrap_or_else(|_| path.clone());

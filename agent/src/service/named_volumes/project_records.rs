@@ -1,7 +1,7 @@
 //! The records of which files came from a Compose project. They describe one state of a volume's data, so they follow
 //! it through backups, archives and moves.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -46,6 +46,9 @@ pub(super) struct Record {
     /// The directories of the image's layers, which are named by their content; empty for secrets.
     pub layers: Vec<PathBuf>,
     pub files: BTreeMap<String, Copied>,
+    /// The files of the layers that weren't copied, if that is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<BTreeSet<String>>,
 }
 
 impl Record {
@@ -54,8 +57,16 @@ impl Record {
         if volume.join(STATE_FILE).exists() {
             load(volume, STATE_FILE)
         } else {
-            Ok(Record { layers: Vec::new(), files: load(volume, RECORD_FILE)? })
+            Ok(Record { files: load(volume, RECORD_FILE)?, ..Record::default() })
         }
+    }
+
+    /// The hash of a file in one of the recorded layers, if it was copied from there.
+    pub fn hash_in_layers(&self, path: &str) -> Option<&str> {
+        if self.skipped.as_ref()?.contains(path) {
+            return None;
+        }
+        Some(&self.files.get(path)?.hash)
     }
 
     /// Stores the record in the file for its source. For secrets, removes the image's record, which would take precedence.

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use images::{Algorithm, Hasher};
 use model::project_files::{LINK, MAX_LARGE_BYTES, MAX_LARGE_ENTRIES, Owner, keeps_access};
 
-use super::project_records::{Copied, OwnAccess};
+use super::project_records::{Copied, OwnAccess, Record};
 
 /// A file that travels as a secret.
 pub(crate) struct ProjectFile {
@@ -43,7 +43,7 @@ pub(super) struct Entries {
 /// The SHA-256 in hexadecimal.
 pub(super) fn hash(content: impl Read) -> io::Result<String> {
     let mut hasher = Hasher::new(Algorithm::Sha256);
-    let mut reader = BufReader::with_capacity(128 << 10, content);
+    let mut reader = BufReader::with_capacity(64 << 10, content);
     while !reader.fill_buf()?.is_empty() {
         hasher.update(reader.buffer());
         reader.consume(reader.buffer().len());
@@ -58,10 +58,10 @@ fn describe(hash: String, mode: u32, owner: Option<Owner>) -> Copied {
 }
 
 impl ProjectSource {
-    pub(super) fn read(self) -> io::Result<Entries> {
+    pub(super) fn read(self, last: &Record) -> io::Result<Entries> {
         let files = match self {
             ProjectSource::Files(files) => files,
-            ProjectSource::Image(layers) => return read_layers(&layers),
+            ProjectSource::Image(layers) => return read_layers(&layers, last),
         };
         let mut entries = Entries::default();
         for (path, ProjectFile { content, mode, owner }) in files {
@@ -73,11 +73,13 @@ impl ProjectSource {
 }
 
 /// Lists and hashes the files of an image's layers. No container can change a layer, and no symlink is followed.
-fn read_layers(layers: &[PathBuf]) -> io::Result<Entries> {
+/// Those of the `last` copy aren't hashed again.
+fn read_layers(layers: &[PathBuf], last: &Record) -> io::Result<Entries> {
     let mut entries = Entries::default();
     let mut pending: Vec<(&PathBuf, PathBuf)> = layers.iter().map(|layer| (layer, PathBuf::new())).collect();
     let mut bytes = 0_u64;
     while let Some((layer, parent)) = pending.pop() {
+        let is_known = last.layers.contains(&fs::canonicalize(layer)?);
         for entry in fs::read_dir(layer.join(&parent))? {
             let entry = entry?;
             let path = parent.join(entry.file_name());
@@ -93,10 +95,13 @@ fn read_layers(layers: &[PathBuf]) -> io::Result<Entries> {
             let keeps_owner = keeps_access(metadata.mode(), metadata.uid(), 0);
             let file = if metadata.is_file() {
                 let owner = keeps_owner.then(|| Owner::new(metadata.uid(), metadata.gid()));
-                (
-                    Content::File(entry.path()),
-                    describe(hash(File::open(entry.path())?)?, metadata.mode(), owner),
-                )
+                let known =
+                    if is_known { path.to_str().and_then(|path| last.hash_in_layers(path)) } else { None };
+                let hash = match known {
+                    Some(hash) => hash.to_owned(),
+                    None => hash(File::open(entry.path())?)?,
+                };
+                (Content::File(entry.path()), describe(hash, metadata.mode(), owner))
             } else if metadata.is_symlink() {
                 let target = fs::read_link(entry.path())?.display().to_string();
                 let copied = describe(format!("{LINK}{target}"), metadata.mode(), None);

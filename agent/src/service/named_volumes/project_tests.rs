@@ -190,8 +190,7 @@ fn symlinks_in_the_volume_are_not_followed() {
     std::os::unix::fs::symlink(&outside, volume.data.join("dir")).unwrap();
     std::os::unix::fs::symlink(outside.join("file"), volume.data.join("file")).unwrap();
     assert_eq!(volume.copy("dir/a=1 file=1"), ["dir/a", "file"]);
-    let access = tree::Access::Exact { mode: 0o644, owner: None };
-    assert!(tree::Tree::open(&volume.data).unwrap().write("../a", &b"1"[..], access).is_err());
+    assert!(tree::Tree::open(&volume.data).unwrap().parent(std::path::Path::new("../a"), true).is_err());
     assert_eq!(fs::read_dir(outside).unwrap().count(), 0);
 }
 
@@ -278,4 +277,50 @@ fn single_file_is_reported_only_once_a_container_has_changed_it() {
     assert_eq!(store.scan().unwrap().volumes[0].workloads, ["/shop/web"]);
     start();
     assert_eq!(volume.read(SINGLE_FILE), "mine");
+}
+
+#[test]
+fn many_files_are_copied_and_replaced_without_leftovers() {
+    let volume = Fixture::new(true);
+    let files =
+        |text: &str| String::from_iter((0..300).map(|number| format!("d{}/{number}={text} ", number % 7)));
+    volume.copy(&files("old"));
+    volume.write("d1/1", "mine");
+
+    assert_eq!(volume.copy(&files("new")), ["d1/1"]);
+    assert_eq!([volume.read("d1/1"), volume.read("d5/299")], ["mine", "new"]);
+    assert_eq!(fs::read_dir(volume.data.join("d0")).unwrap().count(), 43);
+    assert_eq!(fs::read_dir(volume.work.path().join(DESTROYED)).unwrap().count(), 0);
+}
+
+#[test]
+fn a_file_that_was_skipped_is_hashed_again_in_its_unchanged_layer() {
+    let volume = Fixture::new(true);
+    volume.copy("page=old");
+    volume.write("page", "mine");
+    assert_eq!(volume.copy("page=new"), ["page"]);
+
+    volume.write("page", "old");
+    let (layer, other) =
+        (volume.work.path().join(hash(&b"page=new"[..]).unwrap()), volume.work.path().join("other"));
+    fs::create_dir(&other).unwrap();
+    volume.send(ProjectSource::Image(vec![layer, other]));
+    assert_eq!(volume.read("page"), "new");
+}
+
+#[test]
+fn a_file_that_a_container_creates_during_a_copy_stays() {
+    let volume = Fixture::new(false);
+    let (tree, staging) =
+        (tree::Tree::open(&volume.data).unwrap(), tempfile::tempdir_in(volume.work.path()).unwrap());
+    let mut staged = staged::StagedFiles::new(&tree, staging.path()).unwrap();
+    for path in ["a", "b"] {
+        let access = tree::Access::Exact { mode: 0o644, owner: None };
+        staged.add(path, &project_source::Content::Bytes("project".into()), access, false).unwrap();
+    }
+    assert_eq!(fs::read_dir(&volume.data).unwrap().count(), 0);
+
+    volume.write("a", "mine");
+    assert_eq!(staged.place().unwrap(), ["b"]);
+    assert_eq!([volume.read("a"), volume.read("b")], ["mine", "project"]);
 }

@@ -5,21 +5,24 @@ use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read};
 use std::ops::Range;
-use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd as _, OwnedFd};
 use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Component, Path, PathBuf};
 
 use model::project_files::{DIRECTORY_BITS, Owner};
 use rustix::fs::{
-    AtFlags, FileType, Mode, OFlags, Stat, fchmod, fstat, fsync, linkat, mkdirat, openat, readlinkat,
-    renameat, statat, symlinkat, unlinkat,
+    AtFlags, Mode, OFlags, Stat, fchmod, fstat, fsync, linkat, mkdirat, openat, readlinkat, renameat, syncfs,
+    unlinkat,
 };
 use rustix::io::Errno;
 
-const NO_LINK: OFlags = OFlags::NOFOLLOW.union(OFlags::CLOEXEC);
+pub(super) const NO_LINK: OFlags = OFlags::NOFOLLOW.union(OFlags::CLOEXEC);
 /// An entry counts once more against a limit for each such number of directories above it.
 const MAX_FREE_DEPTH: usize = 16;
+/// What a crash during a copy has left in a volume, up to 74e92c32f.
 const TEMPORARY: &str = ".tepui-copy";
+/// Up to this many changes are flushed one by one, since flushing a file system also waits for all its other writers.
+const MAX_SINGLE_SYNCS: usize = 100;
 
 /// What a volume has at a path.
 pub(super) enum Found<T> {
@@ -40,7 +43,7 @@ pub(super) enum Access {
 
 impl Access {
     /// Sets the owner and mode of a file. `replaced` is the stat of the file that it takes the place of, if any.
-    fn apply(self, file: &File, replaced: Option<Stat>, parent: &OwnedFd) -> io::Result<()> {
+    pub fn apply(self, file: &File, replaced: Option<Stat>, parent: &OwnedFd) -> io::Result<()> {
         let parent_owner = fstat(parent).map(|stat| (stat.st_uid, stat.st_gid))?;
         let (mode, (uid, gid)) = match self {
             Access::Exact { mode, owner } => (mode, owner.unwrap_or(parent_owner)),
@@ -56,16 +59,40 @@ impl Access {
     }
 }
 
-pub(super) struct Tree(OwnedFd);
+pub(super) struct Tree {
+    root: OwnedFd,
+    /// Whether changes reach the disk only with [`Tree::sync_all`].
+    is_bulk: bool,
+}
 
 impl Tree {
     pub fn open(directory: &Path) -> io::Result<Tree> {
-        Ok(Tree(File::open(directory)?.into()))
+        Ok(Tree { root: File::open(directory)?.into(), is_bulk: false })
+    }
+
+    /// The same tree for this many changes, which must end with [`Tree::sync_all`].
+    pub fn for_changes(&self, count: usize) -> io::Result<Tree> {
+        Ok(Tree { root: self.root.try_clone()?, is_bulk: count > MAX_SINGLE_SYNCS })
+    }
+
+    /// Flushes a changed file or directory, unless [`Tree::sync_all`] will.
+    pub fn sync(&self, changed: impl AsFd) -> io::Result<()> {
+        if !self.is_bulk {
+            fsync(changed)?;
+        }
+        Ok(())
+    }
+
+    pub fn sync_all(&self) -> io::Result<()> {
+        if self.is_bulk {
+            syncfs(&self.root)?;
+        }
+        Ok(())
     }
 
     /// Opens a directory. With `creates`, missing ones are created for the owner of their parent.
     pub fn directory(&self, path: &Path, creates: bool) -> io::Result<OwnedFd> {
-        let mut parent = self.0.try_clone()?;
+        let mut parent = self.root.try_clone()?;
         for part in path.components() {
             let Component::Normal(name) = part else { return Err(Errno::INVAL.into()) };
             let mode = Mode::from_raw_mode(0o755);
@@ -80,7 +107,7 @@ impl Tree {
                 let parent_stat = fstat(&parent)?;
                 fchown(&child, Some(parent_stat.st_uid), Some(parent_stat.st_gid))?;
                 fchmod(&child, mode)?;
-                fsync(&parent)?;
+                self.sync(&parent)?;
             }
             parent = child;
         }
@@ -88,7 +115,7 @@ impl Tree {
     }
 
     /// Opens the parent directory of a path, and returns it with the file's name.
-    fn parent<'a>(&self, path: &'a Path, creates: bool) -> io::Result<(OwnedFd, &'a OsStr)> {
+    pub fn parent<'a>(&self, path: &'a Path, creates: bool) -> io::Result<(OwnedFd, &'a OsStr)> {
         let (parent, name) = path.parent().zip(path.file_name()).ok_or(Errno::INVAL)?;
         Ok((self.directory(parent, creates)?, name))
     }
@@ -125,32 +152,6 @@ impl Tree {
         Some(readlinkat(parent, name, Vec::new()).ok()?.to_string_lossy().into_owned())
     }
 
-    /// Replaces a file by a symlink atomically.
-    pub fn write_link(&self, path: &str, target: &str) -> io::Result<()> {
-        let (parent, name) = self.parent(Path::new(path), true)?;
-        // A crash may have left it.
-        let _ = unlinkat(&parent, TEMPORARY, AtFlags::empty());
-        symlinkat(target, &parent, TEMPORARY)?;
-        renameat(&parent, TEMPORARY, &parent, name)?;
-        Ok(fsync(&parent)?)
-    }
-
-    /// Replaces a file atomically.
-    pub fn write(&self, path: &str, mut content: impl Read, access: Access) -> io::Result<()> {
-        let (parent, name) = self.parent(Path::new(path), true)?;
-        let replaced = statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW).ok();
-        let replaced = replaced.filter(|old| FileType::from_raw_mode(old.st_mode) == FileType::RegularFile);
-        // A crash may have left it.
-        let _ = unlinkat(&parent, TEMPORARY, AtFlags::empty());
-        let flags = NO_LINK | OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL;
-        let mut file = File::from(openat(&parent, TEMPORARY, flags, Mode::RUSR)?);
-        io::copy(&mut content, &mut file)?;
-        access.apply(&file, replaced, &parent)?;
-        file.sync_all()?;
-        renameat(&parent, TEMPORARY, &parent, name)?;
-        Ok(fsync(&parent)?)
-    }
-
     /// Changes the mode and owner of a regular file, if there is one.
     pub fn set_access(&self, path: &str, access: Access) -> io::Result<()> {
         let apply = |file: io::Take<File>| {
@@ -183,6 +184,7 @@ impl Tree {
 
     /// Hard-links files and symlinks into the directory `below` of another tree. Those that are gone are skipped.
     pub fn link_all(&self, paths: &[&String], into: &Tree, below: &str) -> io::Result<()> {
+        let into = into.for_changes(paths.len())?;
         let mut parents = BTreeSet::new();
         for path in paths {
             let link_path = Path::new(below).join(path);
@@ -195,7 +197,8 @@ impl Tree {
                 _ => parents.extend(link_path.parent().map(Path::to_owned)),
             }
         }
-        parents.iter().try_for_each(|parent| Ok(fsync(into.directory(parent, false)?)?))
+        parents.iter().try_for_each(|parent| into.sync(into.directory(parent, false)?))?;
+        into.sync_all()
     }
 
     /// Whether the tree has a non-directory whose path `is_wanted`. Fails after `limit` entries; deep ones count several times.
@@ -261,7 +264,7 @@ impl Tree {
         let unlink = |path: &Path, flags| -> io::Result<()> {
             let (parent, name) = self.parent(path, false)?;
             unlinkat(&parent, name, flags)?;
-            Ok(fsync(&parent)?)
+            self.sync(&parent)
         };
         unlink(Path::new(path), AtFlags::empty())?;
         // This stops at the first directory that isn't empty.

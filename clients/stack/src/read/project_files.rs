@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use client::{Agent, Master, json_request, parse};
 use http::StatusCode;
 use http_client::HttpResponse;
-use model::project_files::{CopiedFiles, Listing};
+use model::project_files::{CopiedFiles, Listing, short_hash};
 
 use crate::Clients;
 use crate::logic::files::merge::Merge;
@@ -33,15 +33,21 @@ pub(super) async fn compare(
     };
 
     let empty = Listing { files: BTreeMap::new(), ..listing.clone() };
+    let copied: CopiedFiles = request(master, agent, "list", volume, &empty).await?;
+    // A file that the project hasn't changed stays, whatever the volume has.
+    let last_hashes: BTreeMap<&String, &String> = copied.files.keys().zip(&copied.hashes).collect();
+    let is_edited =
+        |(path, hash): &&(String, String)| last_hashes.get(path).is_none_or(|last| *last != short_hash(hash));
+    let edited = Vec::from_iter(files.iter().filter(is_edited).cloned());
+
     let mut conflicts = empty.clone();
-    for batch in files.chunks(BATCH) {
+    for batch in edited.chunks(BATCH) {
         let mut part = Listing { files: batch.iter().cloned().collect(), ..empty.clone() };
         let conflicting: Vec<String> = request(master, agent, "compare", volume, &part).await?;
         conflicts.files.extend(conflicting.iter().filter_map(|file| part.files.remove_entry(file)));
     }
 
     let project = files.iter().map(|(path, _)| path.as_str()).collect();
-    let copied: CopiedFiles = request(master, agent, "list", volume, &empty).await?;
     let mut dropped = copied.compare(&project, &empty.directory);
     if !dropped.removed.is_empty() {
         let copied: CopiedFiles = request(master, agent, "inspect", volume, &empty).await?;
@@ -53,7 +59,7 @@ pub(super) async fn compare(
     if !added.is_empty()
         && (!conflicts.files.is_empty()
             || !dropped.removed.is_empty()
-            || needs_launch(master, agent, volume, &empty, &files).await?)
+            || needs_launch(master, agent, volume, &empty, &edited).await?)
     {
         added.clear();
     }

@@ -2,6 +2,7 @@
 //! pushed until all are made, and nothing is deployed until all are pushed.
 
 mod builder;
+mod hash_cache;
 pub(crate) mod pack;
 pub(crate) mod prebuilt;
 pub(crate) mod push;

@@ -11,10 +11,11 @@ use compose::build::LargeDirectory;
 use model::project_files::{
     DIRECTORY_BITS, LINK, MAX_LARGE_BYTES, MAX_LARGE_ENTRIES, SINGLE_FILE, keeps_access,
 };
-use ring::digest::{SHA256, digest};
+use ring::digest::{Context, SHA256, digest};
 use serde_json::json;
 use tar::{EntryType, Header};
 
+use super::hash_cache::{Hash, HashCache, Key, Stamps};
 use crate::cluster_images::local::{Blob, Hashing, LAYER, Layer, LocalImage};
 
 /// A directory up to this size is one layer.
@@ -171,14 +172,47 @@ fn write(
 /// Identifies the content, and is the same in each checkout. The image's digest isn't: it covers the files' times,
 /// which web servers need for caching. Blocks.
 pub(crate) fn fingerprint(directory: &LargeDirectory) -> anyhow::Result<String> {
-    hash_entries(directory, list(directory)?, true)
+    let stamps = Stamps::new(&directory.source);
+    let entries = list(directory)?;
+
+    let mut cache = open_cache(directory, "fingerprint");
+    let hash = cache.get(state_of(&entries, &stamps), || hash_entries(directory, entries, true))?;
+    cache.save();
+    Ok(fingerprint_text(hash))
+}
+
+fn fingerprint_text(hash: Hash) -> String {
+    hex::encode(&hash[..12])
+}
+
+fn open_cache(directory: &LargeDirectory, kind: &str) -> HashCache {
+    let LargeDirectory { source, is_copied, project_uid, except, only, .. } = directory;
+    HashCache::open(&format!("{kind} {source:?} {is_copied} {project_uid} {except:?} {only:?}"))
+}
+
+/// A key that changes with any of the entries.
+fn state_of(entries: &Entries, stamps: &Stamps) -> Option<Key> {
+    let mut state = Context::new(&SHA256);
+    for (path, metadata) in entries {
+        state.update(&stamps.of(metadata)?);
+        state.update(path.as_os_str().as_encoded_bytes());
+        state.update(&[0]);
+    }
+    state.finish().as_ref().try_into().ok()
+}
+
+fn parse_digest(digest: &str) -> anyhow::Result<Hash> {
+    Ok(hex::FromHex::from_hex(digest.trim_start_matches("sha256:"))?)
 }
 
 /// `with_access`: whether the owners and modes of files count.
-fn hash_entries(directory: &LargeDirectory, entries: Entries, with_access: bool) -> anyhow::Result<String> {
-    let digest =
-        write(directory, entries, Details { has_times: false, has_access: with_access }, io::sink())?;
-    Ok(digest.trim_start_matches("sha256:")[..24].to_owned())
+fn hash_entries(directory: &LargeDirectory, entries: Entries, with_access: bool) -> anyhow::Result<Hash> {
+    parse_digest(&write(
+        directory,
+        entries,
+        Details { has_times: false, has_access: with_access },
+        io::sink(),
+    )?)
 }
 
 /// Whether a directory differs from the `image` that a container got at `since`, in seconds of Unix time. The modification
@@ -203,7 +237,8 @@ pub(crate) fn has_changed(directory: &LargeDirectory, image: &str, since: f64) -
     }
 
     let is_in_image = |with_access| -> anyhow::Result<bool> {
-        Ok(image.contains(&format!(":{}@", hash_entries(directory, entries.clone(), with_access)?)))
+        let hash = hash_entries(directory, entries.clone(), with_access)?;
+        Ok(image.contains(&format!(":{}@", fingerprint_text(hash))))
     };
     // A running container may have an image in which all users can read all files.
     let has_access = entries.values().any(|metadata| has_own_access(directory, metadata));
@@ -212,18 +247,25 @@ pub(crate) fn has_changed(directory: &LargeDirectory, image: &str, since: f64) -
 
 /// The relative path of each file with its SHA-256, and of each symlink with its target. Blocks.
 pub(crate) fn hashes(directory: &LargeDirectory) -> anyhow::Result<Vec<(String, String)>> {
+    let stamps = Stamps::new(&directory.source);
+    let mut cache = open_cache(directory, "files");
+
     let mut hashes = Vec::new();
     for (path, metadata) in list(directory)?.into_iter().filter(|(_, metadata)| !metadata.is_dir()) {
         let source = source_of(directory, &path);
         let hash = if metadata.is_symlink() {
             format!("{LINK}{}", fs::read_link(source)?.display())
         } else {
-            let mut hashing = Hashing::new(io::sink());
-            io::copy(&mut File::open(source)?, &mut hashing)?;
-            hashing.finish().replace("sha256:", "")
+            hex::encode(cache.get(stamps.of(&metadata), || {
+                let mut hashing = Hashing::new(io::sink());
+                io::copy(&mut File::open(source)?, &mut hashing)?;
+                parse_digest(&hashing.finish())
+            })?)
         };
         hashes.push((path.to_string_lossy().into_owned(), hash));
     }
+
+    cache.save();
     Ok(hashes)
 }
 
