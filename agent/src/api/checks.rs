@@ -45,7 +45,7 @@ impl Route {
             Route::Operator => Check::ByCall,
             Route::Audit => serving::audit::route_check(uri),
             Route::Process(page) => page.check(uri, FILES),
-            Route::Search | Route::StoredLogs => FILES,
+            Route::Search | Route::Wait | Route::StoredLogs => FILES,
             Route::Page(Page::State) => STATE,
             Route::Page(Page::Containers | Page::History | Page::Statistics) => {
                 Check::Filter(&[Action::ViewContainer])

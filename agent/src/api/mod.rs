@@ -15,6 +15,7 @@ mod log_search;
 mod metrics;
 mod network;
 mod operator;
+mod output_wait;
 mod pressure;
 mod process_io;
 mod routes;
@@ -110,6 +111,7 @@ pub(crate) struct Api {
     disk_sizes: DiskSizes,
     encoders: Encoders,
     searches: Encoders,
+    output_waits: tokio::sync::Semaphore,
     budget: ResponseBudget,
     bodies: BodyReader,
     executor_bodies: BodyReader,
@@ -139,6 +141,7 @@ impl Api {
             disk_sizes: DiskSizes::default(),
             encoders: Encoders::new(ENCODERS),
             searches: Encoders::new(log_search::MAX_SEARCHES),
+            output_waits: tokio::sync::Semaphore::new(output_wait::MAX_WAITING),
             budget: ResponseBudget::default(),
             bodies: BodyReader::new(MAX_BODY),
             executor_bodies: BodyReader::new(executor::MAX_BODY),
@@ -202,8 +205,10 @@ impl Api {
 
         // Following the logs of many tasks takes many reads. Operator calls and searches are counted when their
         // type or size is known.
-        let is_read =
-            matches!(route_match.route, Route::Process(process_api::ProcessPage::Read) | Route::Search);
+        let is_read = matches!(
+            route_match.route,
+            Route::Process(process_api::ProcessPage::Read) | Route::Search | Route::Wait
+        );
         let is_exempt =
             matches!(route_match.route, Route::Operator | Route::Executor | Route::Health | Route::Images);
         if !is_read && !is_exempt {
@@ -225,6 +230,7 @@ impl Api {
                 process_api::page(&pages, page, query, connection.clone()).await
             }
             Route::StoredLogs => stored_logs::handle(self, &query, &caller).await,
+            Route::Wait => output_wait::handle(self, &query, &caller).await,
             Route::Search => log_search::handle(self, &query, &caller).await,
             Route::Page(page) => self.page(page, &query, &caller).await,
             Route::Network { takes_name } => {

@@ -37,6 +37,8 @@ pub(super) enum Route {
     Ports,
     /// `/files/search`
     Search,
+    /// `/files/wait`
+    Wait,
     /// `/files/logs`
     StoredLogs,
     /// `/trash`
@@ -81,13 +83,15 @@ impl Route {
             | Route::Listeners
             | Route::Ports
             | Route::Search
+            | Route::Wait
             | Route::StoredLogs => false,
         }
     }
 
-    /// Whether a firewall rule for the route `listed` disables this one. A search reveals what a read does.
+    /// Whether a firewall rule for the route `listed` disables this one. Searches and waits reveal what a read does.
     pub(super) fn is_disabled_with(self, listed: Route) -> bool {
-        self == listed || (self == Route::Search && listed == Route::Process(ProcessPage::Read))
+        self == listed
+            || (matches!(self, Route::Search | Route::Wait) && listed == Route::Process(ProcessPage::Read))
     }
 
     /// The realm in which the client may have to authenticate. Mesos: endpoints that show nothing of the tasks are
@@ -109,7 +113,7 @@ impl Route {
             | Route::ChangeVolumes
             | Route::Network { takes_name: true } => Some(READWRITE),
             Route::Audit | Route::Process(_) | Route::Prometheus | Route::Page(_) => Some(READONLY),
-            Route::Search | Route::StoredLogs => Some(READONLY),
+            Route::Search | Route::Wait | Route::StoredLogs => Some(READONLY),
             Route::Listeners | Route::Ports | Route::Trash | Route::Volumes => Some(READONLY),
             Route::Network { takes_name: false } => Some(READONLY),
         }
@@ -138,6 +142,7 @@ pub(super) const ROUTES: &[(&str, Route)] = &[
     ("files/logs", Route::StoredLogs),
     ("files/read", Route::Process(ProcessPage::Read)),
     ("files/search", Route::Search),
+    ("files/wait", Route::Wait),
     ("flags", Route::Process(ProcessPage::Flags)),
     ("health", Route::Health),
     ("images", Route::Images),

@@ -24,6 +24,12 @@ impl FileWatcher {
         let _ = inotify::add_watch(self.0.get_ref(), path, events | WatchFlags::DONT_FOLLOW);
     }
 
+    /// Closes it on another thread, since the kernel takes milliseconds for that.
+    pub fn close(self) {
+        let descriptor = self.0.into_inner();
+        drop(background::spawn_blocking(move || drop(descriptor)));
+    }
+
     /// Waits for an event. The caller finds out what has changed.
     pub async fn next(&self) {
         let mut events = [0_u8; 4096];

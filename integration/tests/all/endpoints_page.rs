@@ -91,6 +91,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("/files", "sandboxes and logs"),
     ("/files/logs", "[lists the instances](logs.md#stored-instances) whose logs the client may read"),
     ("/files/search", "[searches a log](logs.md#search) backwards"),
+    ("/files/wait", "waits up to five seconds for a task's output"),
     ("/flags", "flags with their values"),
     ("/frameworks", "frameworks and their tasks"),
     ("/health", "200 if the process responds"),
@@ -199,6 +200,7 @@ const REQUESTS: &[(&str, &str)] = &[
          `before` and `after`, and the limits `lines`, `line_length` and `bytes`; returns \
          `lines`, and `stop` with the `limit` that was reached and the `offset` that is the next request's `end`",
     ),
+    ("/files/wait", "the sandbox's `path`, and the known sizes `stdout` and `stderr`; returns `changed`"),
     (
         "/images/pull",
         "POST: `{image, force, secret, path, agents}`; returns up to 1000 `holders` and each agent's `state`: \

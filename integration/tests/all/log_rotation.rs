@@ -60,7 +60,15 @@ fn offsets_and_timestamps_survive_rotations_and_agent_restarts() {
         eventually("new matches are printed", || (matches.stdout() == expected).then_some(()));
     };
     wait_for_match(6);
+
+    // The task writes again some seconds after its release, so the wait is woken.
+    let wait = format!("/files/wait?path=/frameworks/{}/executors/counter/runs/latest", scheduler.id());
+    let has_changed =
+        |size: usize| get(cluster.agent(), &format!("{wait}&stdout={size}")).json()["changed"] == true;
+    let size = numbers(1..=60000).len();
+    assert!(has_changed(size - 1) && !has_changed(size));
     release(&cluster, "third");
+    eventually("the wait ends with the new output", || has_changed(size).then_some(()));
     wait_for_line(90000);
     wait_for_match(9);
     assert_eq!(sandbox.join("stdout.rotated").read_dir().unwrap().count(), 4);

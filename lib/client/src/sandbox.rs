@@ -6,7 +6,7 @@ use api::responses::parse;
 use http::StatusCode;
 use http_client::HttpRequest;
 use model::log_search::{LogSearch, Matches, RESPONSE_TIMEOUT};
-use model::sandbox::sandbox_path;
+use model::sandbox::{MAX_WAIT, Waited, sandbox_path, wait_query};
 use wire::media::{self, ContentType};
 use wire::v1::agent::response::ReadFile;
 use wire::v1::agent::{Call, Response, call};
@@ -92,6 +92,18 @@ impl Sandbox {
                 Ok(FileChunk { data: chunk.unwrap_or_default().data.into(), size: None, removed: 0 })
             }
         }
+    }
+
+    /// Waits some seconds at most for output files to get other sizes than these, and returns whether they have.
+    /// `None` if the agent can't wait, like those of Mesos.
+    pub async fn wait(&self, sizes: [Option<u64>; 2]) -> Result<Option<bool>> {
+        let request =
+            HttpRequest::get(format!("/files/wait?path={}{}", escape(&self.path), wait_query(sizes)));
+        let reply = self.agent.send(&HttpRequest { timeout: MAX_WAIT + READ_TIMEOUT, ..request }).await?;
+        if Error::check_route(&reply, "waiting for output").is_err() {
+            return Ok(None);
+        }
+        Ok(Some(serde_json::from_slice(&reply.body).is_ok_and(|Waited { changed }| changed)))
     }
 
     /// Searches a file on the agent. A missing file has no matches.

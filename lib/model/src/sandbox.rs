@@ -1,5 +1,10 @@
 //! Sandboxes: the virtual paths under which agents serve them, and the files with a task's output.
 
+use std::time::Duration;
+
+/// The longest time for which `/files/wait` holds a request. A client learns of revoked rights only with its next one.
+pub const MAX_WAIT: Duration = Duration::from_secs(5);
+
 /// The ids of executors that run the containers of Marathon's pods begin like this.
 const POD_EXECUTOR: &str = "instance-";
 
@@ -15,6 +20,18 @@ pub fn sandbox_path(framework: &str, executor: &str, task: &str) -> String {
 pub const OUTPUT_TIMES: &str = ".output_times";
 /// The files with a task's output.
 pub const FILES: [&str; 2] = ["stdout", "stderr"];
+
+/// The response of `/files/wait`.
+#[derive(Clone, Copy, Debug, Default, serde::Serialize, serde::Deserialize)]
+pub struct Waited {
+    /// Whether a file has another size than the client knows.
+    pub changed: bool,
+}
+
+/// The parameters of `/files/wait` after the path: the known sizes of those [`FILES`] that the client follows.
+pub fn wait_query(sizes: [Option<u64>; 2]) -> String {
+    FILES.iter().zip(sizes).filter_map(|(file, size)| Some(format!("&{file}={}", size?))).collect()
+}
 
 /// A line of [`OUTPUT_TIMES`]: output from an offset on was written at this time, or less than a second later.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

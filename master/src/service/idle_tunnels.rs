@@ -1,4 +1,4 @@
-//! Idle tunnels, which serve the next request of the same client: a page that follows a log sends one each second.
+//! Idle tunnels, which serve the next request of the same client: one that follows a log sends many.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

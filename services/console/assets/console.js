@@ -108,7 +108,7 @@
     enhance();
   };
   let lostAt = "";
-  const refresh = async () => {
+  const reload = async () => {
     if (document.hidden || !document.body.hasAttribute("data-live-page")) return;
     let why = "What is shown may be out of date.";
     try {
@@ -133,12 +133,26 @@
     }
   };
 
-  // Appends new output to a log, which keeps the newest 2,000 lines.
+  // One at a time, so that an older page never replaces a newer one.
+  let reloading = Promise.resolve();
+  const refresh = () => reloading = reloading.then(reload);
+
+  // The server holds these requests until there is output.
+  const awaitJson = address => fetch(address, { signal: AbortSignal.timeout(30_000) })
+    .then(response => response.ok ? response.json() : null).catch(() => null);
+  const isFollowed = log => log.isConnected && !document.hidden && $("[data-follow]").checked;
+
+  // The merged log of several tasks comes with the page.
+  const awaitLines = async log => {
+    if (!log.dataset.wait || !isFollowed(log) || !log.checkVisibility() || isInUse(log)) return;
+    if ((await awaitJson(log.dataset.wait))?.changed) await refresh();
+  };
+
+  // Appends new output to a log, which keeps the newest 2,000 lines. Returns whether there was any.
   const readLog = async log => {
-    if (document.hidden || !$("[data-follow]").checked) return;
-    const part = await fetch(`${log.dataset.log}&offset=${log.dataset.offset}&codes=${log.dataset.codes}`, { signal: AbortSignal.timeout(30_000) })
-      .then(response => response.ok ? response.json() : null).catch(() => null);
-    if (!part?.data) return;
+    if (!isFollowed(log)) return false;
+    const part = await awaitJson(`${log.dataset.log}&offset=${log.dataset.offset}&codes=${log.dataset.codes}`);
+    if (!part?.data || !isFollowed(log)) return false;
     const { end, data, lines, codes } = part, last = log.lastElementChild;
     const nodes = line => line.runs.map(run => run.class
       ? Object.assign(document.createElement("samp"), { className: run.class, textContent: run.text }) : run.text);
@@ -150,6 +164,7 @@
       return span;
     }));
     while (log.childElementCount > 2000) log.firstElementChild.remove();
+    return true;
   };
 
   // Checks before leaving a page that the server responds and the session is valid. Otherwise an error page or the sign-in form would
@@ -237,6 +252,14 @@
   // The pause begins after the work has ended, so that a slow server never gets the same request twice at a time.
   const repeat = (pause, work) => setTimeout(() => work().finally(() => repeat(pause, work)), pause());
 
+  // Repeats a wait at once, unless it has ended early: then its server is busy or away.
+  const keepWaiting = async (log, work) => {
+    while (log.isConnected) {
+      const began = Date.now(), interval = await work(log) ? 50 : 1000;
+      await new Promise(resolve => setTimeout(resolve, began + interval - Date.now()));
+    }
+  };
+
   // The style sheet shows the panel of the address' fragment. A log has no height while it is hidden, so it is scrolled now.
   const markTab = (isNewTab = true) => {
     for (const tab of $$(".tabbar a")) {
@@ -252,7 +275,7 @@
     for (const log of $$(".log").filter(log => !knownLogs.has(log))) {
       knownLogs.add(log);
       followLog(log);
-      if (log.dataset.log) repeat(() => 1000, async () => log.isConnected && readLog(log));
+      keepWaiting(log, log.dataset.log ? readLog : awaitLines);
     }
     markTab(Boolean($("[data-follow]")));
     $("[data-keys-on]").checked = keysOn();

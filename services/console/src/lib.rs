@@ -134,6 +134,7 @@ pub fn pages(settings: ConsoleSettings) -> Pages {
         .route("/ui/roles", get(pages::roles::show))
         .route("/ui/task/{framework}/{task}", get(pages::task::show))
         .route("/ui/task/{framework}/{task}/log", get(pages::files::log))
+        .route("/ui/log-wait", get(pages::log_wait::any))
         .route("/ui/task/{framework}/{task}/download", get(pages::files::download))
         .route(
             "/ui/terminal/{agent}/{container}/{id}",

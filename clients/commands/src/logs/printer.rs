@@ -6,7 +6,7 @@ use anyhow::bail;
 use client::{CHUNK, Sandbox};
 use model::log_search::{MAX_SCANNED, SMALL_SCAN};
 
-use super::merge::{FILES, Mark, Merge};
+use super::merge::{FILES, FileBuffer, Mark, Merge};
 use super::search::OutputSearch;
 use super::writer::Writer;
 use super::{LogOptions, has_passed};
@@ -413,6 +413,15 @@ impl OutputCopy for LogPrinter {
     fn position(&self) -> (&'static str, u64) {
         let file = self.merge.current();
         (FILES[file], self.merge.files[file].offset)
+    }
+
+    fn followed(&self) -> (&Sandbox, [Option<u64>; 2]) {
+        (&self.sandbox, self.merge.files.each_ref().map(|file| file.is_shown.then_some(file.offset)))
+    }
+
+    fn is_at_end(&self) -> bool {
+        let is_read = |file: &FileBuffer| !file.is_shown || (file.is_at_end && file.data.is_empty());
+        !self.merge.is_pending() && self.merge.files.iter().all(is_read)
     }
 
     fn is_over(&self) -> bool {

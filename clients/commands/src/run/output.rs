@@ -1,18 +1,25 @@
 //! Copies output files of a sandbox, through the agent's HTTP API, to standard output and error.
 
+use std::sync::Mutex;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use client::Sandbox;
 use command_line::print;
 use http::StatusCode;
+use locking::lock;
+use model::sandbox::FILES;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Shortest interval between reads of a file without new data. The interval grows while the file is idle, because each
-/// read costs processor time of the master and the agent.
+/// Shortest interval between reads of a file whose agent doesn't wait for output. The interval grows while the file is
+/// idle, because each read costs processor time of the master and the agent.
 const MIN_PAUSE: Duration = Duration::from_millis(150);
 const MAX_PAUSE: Duration = Duration::from_secs(2);
+/// The average interval between the reads that follow a wait, over all tasks. It bounds the cost of busy ones.
+const WAKE_INTERVAL: Duration = Duration::from_millis(10);
+/// So many reads may follow each other at once.
+const WAKE_BURST: u32 = 10;
 /// Timeout for the agent after the task has terminated; then the rest of the output is given up.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long refusals are retried, since servers and agents learn of changes at different times.
@@ -33,6 +40,10 @@ pub trait OutputCopy {
     async fn finish(&mut self) -> anyhow::Result<()>;
     /// The file that is being read, and the offset in it.
     fn position(&self) -> (&'static str, u64);
+    /// The sandbox, and the sizes up to which the followed files have been read.
+    fn followed(&self) -> (&Sandbox, [Option<u64>; 2]);
+    /// Whether the last read has reached the end of each file.
+    fn is_at_end(&self) -> bool;
     /// Whether future output isn't wanted, so that the copy ends as if the task had.
     fn is_over(&self) -> bool {
         false
@@ -45,6 +56,7 @@ pub async fn copy_to_end<C: OutputCopy>(mut copy: C, mut ended: watch::Receiver<
     let (mut last_data, mut failing_since) = (Instant::now(), None);
     let mut was_allowed = false;
     let mut refused_since: Option<Instant> = None;
+    let (mut can_wait, mut was_woken) = (true, false);
 
     loop {
         let has_task_ended = *ended.borrow_and_update() || copy.is_over();
@@ -55,6 +67,9 @@ pub async fn copy_to_end<C: OutputCopy>(mut copy: C, mut ended: watch::Receiver<
         let is_refused = C::REPORTS_LOST_ACCESS && was_allowed && read.as_ref().is_err_and(is_refusal);
         refused_since = is_refused.then_some(refused_since.unwrap_or(read_began));
 
+        // Without the pause, a wait that disagrees with the read would spin.
+        let should_wait =
+            can_wait && !has_task_ended && read.as_ref().is_ok_and(|has_data| *has_data || !was_woken);
         match read {
             Err(error) if refused_since.is_some_and(|since| since.elapsed() > REFUSAL_TIMEOUT) => {
                 tracing::debug!(error = %format!("{error:#}"), "output is refused");
@@ -63,7 +78,10 @@ pub async fn copy_to_end<C: OutputCopy>(mut copy: C, mut ended: watch::Receiver<
             Ok(true) => {
                 copy.write().await?;
                 (last_data, failing_since) = (Instant::now(), None);
-                continue;
+                if !should_wait || !copy.is_at_end() {
+                    was_woken = false;
+                    continue;
+                }
             }
             Ok(false) if has_task_ended => return copy.finish().await,
             Ok(false) => failing_since = None,
@@ -81,9 +99,32 @@ pub async fn copy_to_end<C: OutputCopy>(mut copy: C, mut ended: watch::Receiver<
         }
 
         let pause = if has_task_ended || is_refused { MIN_PAUSE } else { pause_after(last_data.elapsed()) };
-        // Waits for the pause or the task's end. If the sender is dropped, `ended` doesn't change any more.
-        let _ = tokio::time::timeout(pause, wait(&mut ended, has_task_ended)).await;
+        let (sandbox, sizes) = copy.followed();
+        let news = async {
+            let deadline = Instant::now() + pause;
+            // The next read reports what has failed.
+            let waited = if should_wait { client::decoration(sandbox.wait(sizes).await) } else { None };
+            can_wait &= waited != Some(None);
+            let has_news = waited == Some(Some(true));
+            tokio::time::sleep_until(if has_news { next_wake() } else { deadline }).await;
+            has_news
+        };
+        was_woken = tokio::select! {
+            has_news = Box::pin(news) => has_news,
+            () = wait(&mut ended, has_task_ended) => false,
+        };
     }
+}
+
+/// Takes the next turn to read after a wait.
+fn next_wake() -> Instant {
+    static NEXT: Mutex<Option<Instant>> = Mutex::new(None);
+
+    let now = Instant::now();
+    let mut next = lock(&NEXT);
+    let turn = next.map_or(now, |next| next.max(now));
+    *next = Some(turn + WAKE_INTERVAL);
+    turn.checked_sub(WAKE_INTERVAL * WAKE_BURST).unwrap_or(now)
 }
 
 /// The user could read the output before, but is refused now.
@@ -124,6 +165,7 @@ struct FileCopy {
     data: Vec<u8>,
     /// Bytes that were rotated away before they were copied.
     removed: u64,
+    is_at_end: bool,
 }
 
 impl OutputCopy for FileCopy {
@@ -135,6 +177,7 @@ impl OutputCopy for FileCopy {
         self.data = chunk.data;
         self.removed += chunk.removed;
         self.offset += chunk.removed + self.data.len() as u64;
+        self.is_at_end = chunk.size == Some(self.offset);
         Ok(!self.data.is_empty() || chunk.removed > 0)
     }
 
@@ -151,6 +194,14 @@ impl OutputCopy for FileCopy {
     fn position(&self) -> (&'static str, u64) {
         (self.file, self.offset)
     }
+
+    fn followed(&self) -> (&Sandbox, [Option<u64>; 2]) {
+        (&self.sandbox, FILES.map(|file| (file == self.file).then_some(self.offset)))
+    }
+
+    fn is_at_end(&self) -> bool {
+        self.is_at_end
+    }
 }
 
 /// Copies `stdout` or `stderr` of the sandbox from `offset` on to our stream of that name. Ends when `ended` is true and
@@ -161,7 +212,8 @@ pub async fn follow(
     offset: u64,
     ended: watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
-    copy_to_end(FileCopy { sandbox, file, offset, data: Vec::new(), removed: 0 }, ended).await
+    copy_to_end(FileCopy { sandbox, file, offset, data: Vec::new(), removed: 0, is_at_end: false }, ended)
+        .await
 }
 
 /// The next pause between reads of a file that has been idle for this time.

@@ -274,7 +274,8 @@ fn a_viewer_of_one_path_sees_nothing_of_others_and_changes_nothing() {
     }
     let search = log.replace("/read?", "/search?");
     assert!(shop.get("ops", &search).expect(200).text().contains(HIDDEN));
-    assert_eq!([&log, &search].map(|path| shop.get("vera", path).status), [403, 403]);
+    let wait = log.replace("/read?", "/wait?");
+    assert_eq!([&log, &search, &wait].map(|path| shop.get("vera", path).status), [403; 3]);
     shop.get("vera", &format!("{tunnel}/files/search?path={}/stdout", shop.sandbox("web"))).expect(200);
     for path in ["/state", "/overview/tasks", &format!("{tunnel}/state"), &task_page("web")] {
         assert!(shop.get("vera", path).expect(200).text().contains("/shop/web"), "{path}");

@@ -155,7 +155,7 @@ impl ResolvedPath {
     }
 
     /// Opens the file or directory as a handle, without reading.
-    fn open(&self) -> Result<OwnedFd, FilesError> {
+    pub fn open(&self) -> Result<OwnedFd, FilesError> {
         let root = self.open_root()?;
         if self.rest.as_os_str().is_empty() {
             return Ok(root);

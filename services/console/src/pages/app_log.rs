@@ -23,7 +23,7 @@ use model::text::shell_word;
 
 use super::files::{self, Log};
 use super::log_page::{Cursor, LogPage, MAX_LINES, PageLine};
-use super::{link, short_id};
+use super::{link, log_wait, short_id};
 use crate::amounts::{bytes, count};
 use crate::instance_names::InstanceNames;
 use crate::log_text::{Line, Reader};
@@ -59,6 +59,8 @@ pub struct MergedLog {
     pub older: Option<String>,
     /// Address of the latest lines, if this is a page of the stored log.
     pub latest: Option<String>,
+    /// Address that answers when there are newer lines than the latest ones.
+    pub wait: Option<String>,
 }
 
 /// A file whose lines belong to the log.
@@ -214,6 +216,10 @@ impl MergedLog {
             }
         }
 
+        if !is_stored {
+            log.wait = wait_address(indexes.iter().map(|index| &sources[*index]).zip(&files));
+        }
+
         let page = LogPage::new(&files, log.grep.is_empty());
         for (index, offset) in indexes.iter().zip(&page.older) {
             ends[*index] = *offset;
@@ -283,6 +289,19 @@ impl Source<'_> {
             Err(_) => Err(format!("The agent of {label} didn't answer in time.")),
         }
     }
+}
+
+/// The address that waits for further output of the files that were read. Those of a task follow each other.
+fn wait_address<'a>(files: impl Iterator<Item = (&'a Source<'a>, &'a Matches)>) -> Option<String> {
+    let files = Vec::from_iter(files);
+    let task_path = |files: &[(&Source<'_>, &Matches)]| {
+        let size =
+            |name| files.iter().find(|(source, _)| source.file == name).map(|(_, matches)| matches.end);
+        log_wait::task_path(files[0].0.task, FILES.map(size))
+    };
+
+    let paths = Vec::from_iter(files.chunk_by(|(a, _), (b, _)| a.task.id == b.task.id).map(task_path));
+    (!paths.is_empty()).then(|| log_wait::address(&paths))
 }
 
 /// Says that a search has left out older output for another reason than a full page.

@@ -10,11 +10,12 @@ use http::StatusCode;
 use http::header::{CONTENT_DISPOSITION, HeaderValue};
 use model::log_search::{LogSearch, Matches, RESPONSE_TIMEOUT};
 use model::overview::{Task, TaskDetails};
+use model::sandbox::FILES;
 use sdk::http::HttpRequest;
 use serde_json::json;
 use wire::query::encode;
 
-use super::{link, task, task_link};
+use super::{link, log_wait, task, task_link};
 use crate::amounts::bytes;
 use crate::frame::{NavItem, error_page, headers, plain_error};
 use crate::log_text::{Line, Reader};
@@ -119,7 +120,7 @@ pub struct Files {
 }
 
 /// Path of a request about a file or directory in a task's sandbox.
-fn sandbox_path(task: &Task, operation: &str, path: &str) -> String {
+pub(super) fn sandbox_path(task: &Task, operation: &str, path: &str) -> String {
     let path =
         format!("{}/{path}", model::sandbox::sandbox_path(&task.framework_id, executor_id(task), &task.id));
     format!("/agent/{}/files/{operation}?path={}", encode(&task.agent_id), encode(path.trim_end_matches('/')))
@@ -209,7 +210,7 @@ pub async fn list(request: &PageRequest, task: &Task, directory: &str) -> Result
     Ok(Files { rows: rows.collect(), more: files.len().saturating_sub(MAX_FILES) })
 }
 
-/// Returns new output to the script that follows a log. The script passes `codes` from one response to the next request,
+/// Waits some seconds for new output, and returns it to the script that follows a log. The script passes `codes` from one response to the next request,
 /// since a chunk may end within a style or an escape sequence.
 pub async fn log(request: PageRequest, Path((framework, task_id)): Path<(String, String)>) -> Response {
     let chunk = async {
@@ -226,6 +227,10 @@ pub async fn log(request: PageRequest, Path((framework, task_id)): Path<(String,
         };
 
         let file = request.parameter("file").unwrap_or("stdout");
+        if FILES.contains(&file) {
+            let sizes = FILES.map(|name| (name == file).then_some(offset));
+            log_wait::for_output(&request, &log_wait::task_path(&task, sizes)).await;
+        }
         let (mut chunk, end) = read(&request, &task, file, Some(offset)).await?;
         if chunk.offset > offset {
             chunk.data.insert_str(0, &format!("\n[log rotation removed {} bytes]\n", chunk.offset - offset));

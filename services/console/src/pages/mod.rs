@@ -26,6 +26,7 @@ pub mod job;
 pub mod jobs;
 mod list;
 mod log_page;
+pub mod log_wait;
 pub mod moments;
 pub mod networks;
 pub mod restore;
