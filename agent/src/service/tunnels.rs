@@ -30,7 +30,7 @@ const MAX_REFUSALS: usize = 16;
 /// Timeout for the connection of a tunnel. The master gives up earlier.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(15);
 /// Flow-control window of a tunnel, for the data of requests.
-const WINDOW_SIZE: u32 = 64 << 10;
+const WINDOW_SIZE: u32 = 512 << 10;
 /// Flow-control windows of a tunnel and of the connection. The connection's has room for all tunnels, so that a request
 /// whose data isn't read doesn't block the others.
 pub(crate) const WINDOW_SIZES: [u32; 2] = [WINDOW_SIZE, (MAX_TUNNELS + MAX_REFUSALS) as u32 * WINDOW_SIZE];
@@ -172,7 +172,7 @@ fn too_many_clients() -> Response<Body> {
 /// Forwards the API's response until either side closes the connection.
 async fn send(mut from_api: ReadHalf<DuplexStream>, pieces: mpsc::Sender<Piece>) {
     loop {
-        let mut data = BytesMut::with_capacity(MAX_PIECE / 2);
+        let mut data = BytesMut::with_capacity(MAX_PIECE);
         match from_api.read_buf(&mut data).await {
             Ok(read) if read > 0 => {}
             _ => return,

@@ -275,7 +275,7 @@ async fn forward(mut pieces: Streaming<Piece>, mut to_client: WriteHalf<DuplexSt
 async fn next_piece(
     mut from_client: ReadHalf<DuplexStream>,
 ) -> Option<(Result<Piece, Status>, ReadHalf<DuplexStream>)> {
-    let mut data = BytesMut::with_capacity(MAX_PIECE / 4);
+    let mut data = BytesMut::with_capacity(MAX_PIECE);
     match from_client.read_buf(&mut data).await {
         Ok(read) if read > 0 => Some((Ok(Piece { data: data.freeze() }), from_client)),
         _ => None,

@@ -9,6 +9,9 @@ use rustix::termios::{Winsize, tcsetwinsize};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
+/// The capacity of a pipe, and so the most output in one message. Bulk data costs a thread switch for each.
+pub(super) const PIPE_SIZE: usize = 256 << 10;
+
 /// One end of a pipe or terminal.
 #[derive(Debug)]
 pub(super) struct Channel(AsyncFd<OwnedFd>);
@@ -18,6 +21,8 @@ impl Channel {
     #[allow(deprecated)]
     pub(super) fn new(descriptor: OwnedFd) -> io::Result<Channel> {
         rustix::io::ioctl_fionbio(&descriptor, true)?;
+        // A terminal has no such size.
+        let _ = rustix::pipe::fcntl_setpipe_size(&descriptor, PIPE_SIZE);
         AsyncFd::new(descriptor).map(Channel)
     }
 

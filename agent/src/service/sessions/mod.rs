@@ -27,7 +27,7 @@ pub(crate) use input::{ContainerInput, InputError};
 /// Maximum number of messages of output that wait for a client. If the queue is full, the command blocks.
 const MAX_QUEUED: usize = 8;
 /// Maximum number of messages that additional clients may lag behind.
-const MAX_LAG: usize = 256;
+const MAX_LAG: usize = 128;
 
 /// A piece of a container's output.
 #[derive(Clone, PartialEq, Eq, Debug)]

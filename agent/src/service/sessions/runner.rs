@@ -6,15 +6,13 @@ use background::JoinHandle;
 use bytes::Bytes;
 use tokio::sync::{broadcast, mpsc, watch};
 
-use super::channel::Channel;
+use super::channel::{Channel, PIPE_SIZE};
 use super::{Output, Reservation};
 use crate::joined::JoinedProcess;
 use crate::logic::{ContainerExit, Event};
 use crate::service::driver::Handle;
 
 const SIGKILL: i32 = 9;
-/// Maximum number of bytes of output in one message.
-const CHUNK_SIZE: usize = 16 << 10;
 
 pub(super) struct SessionRunner {
     pub(super) reservation: Reservation,
@@ -64,7 +62,7 @@ pub(super) async fn pump(
     client: mpsc::Sender<Output>,
     mut ended: watch::Receiver<bool>,
 ) {
-    let mut buffer = vec![0; CHUNK_SIZE];
+    let mut buffer = vec![0; PIPE_SIZE];
     loop {
         let has_ended = *ended.borrow_and_update();
         let read = if has_ended {

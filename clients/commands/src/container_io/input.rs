@@ -22,7 +22,7 @@ use super::detach::DetachKeys;
 use super::{ContainerClient, MAX_MESSAGE, TemporaryRefusal};
 
 /// Size limit of one read.
-const BUFFER_SIZE: usize = 16 << 10;
+pub const BUFFER_SIZE: usize = 256 << 10;
 /// Heartbeat interval, for proxies that close idle connections.
 const HEARTBEAT: Duration = Duration::from_secs(30);
 /// Ends the input of a terminal.

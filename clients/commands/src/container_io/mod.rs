@@ -20,7 +20,7 @@ use wire::v1::tty_info::WindowSize;
 use wire::v1::{CommandInfo, ContainerId, ContainerInfo, Parameter, TtyInfo, container_info};
 
 pub use forward::Forward;
-pub use input::{InputOutcome, StdinPart, read_stdin};
+pub use input::{BUFFER_SIZE, InputOutcome, StdinPart, read_stdin};
 pub use output::OutputReader;
 
 /// Time limit for an agent to begin its answer. A command may wait for the memory of its container.

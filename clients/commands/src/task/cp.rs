@@ -21,7 +21,7 @@ use tokio::sync::{mpsc, oneshot};
 use wire::v1::{CommandInfo, ContainerId};
 
 use super::{RunningTask, find_running};
-use crate::container_io::{ContainerClient, ContainerEnd, OutputReader, StdinPart};
+use crate::container_io::{BUFFER_SIZE, ContainerClient, ContainerEnd, OutputReader, StdinPart};
 
 model::flags! {
     pub struct CpFlags {
@@ -224,7 +224,7 @@ pub(crate) async fn upload(
     let (done, mut sent) = oneshot::channel();
     // On a thread that is not joined, because standard input may stay idle after the process in the task has terminated.
     std::thread::spawn(move || {
-        let mut writer = BufWriter::with_capacity(16 << 10, PartWriter(sender));
+        let mut writer = BufWriter::with_capacity(BUFFER_SIZE, PartWriter(sender));
         let copied = if from.as_os_str() == "-" {
             file_copy::send_content(&mut io::stdin(), "stdin", &mut writer)
         } else if keeps_owners {
