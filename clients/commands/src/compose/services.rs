@@ -39,7 +39,7 @@ model::flags! {
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<ChangeFlags>();
 
-/// How long `start` and `restart` watch the new instances for a crash.
+/// How long `restart` watches the new instances for a crash.
 const CRASH_WATCH: Duration = Duration::from_millis(500);
 /// Like [`QUERY`], if new instances needn't open the ports of the old ones.
 pub(super) const UNGATED_QUERY: &str = "force=true&checkSecrets=true";
@@ -251,6 +251,7 @@ async fn check_outcome(
     scope: &Scope,
     services: &Services,
     Launched { versions, failed, .. }: &Launched,
+    watch: Duration,
 ) -> anyhow::Result<()> {
     let is_crashed = |app: &App| {
         versions
@@ -258,7 +259,7 @@ async fn check_outcome(
             .is_some_and(|version| has_crashed(app, version, services.has_dependencies(&app.id)))
     };
 
-    let deadline = Instant::now() + CRASH_WATCH;
+    let deadline = Instant::now() + watch;
     let mut feed = Feed::new(&clients.marathon, &scope.stack);
     let mut apps = feed.next().await?.apps;
     while !versions.is_empty()
@@ -360,7 +361,8 @@ async fn start(
     jobs.retain(|job| !launched.failed.contains(job_name(job)));
     change_schedules(clients, &jobs, false).await?;
 
-    let outcome = Box::pin(check_outcome(clients, scope, services, &launched)).await;
+    let watch = if restarts { CRASH_WATCH } else { Duration::ZERO };
+    let outcome = Box::pin(check_outcome(clients, scope, services, &launched, watch)).await;
     launched.errors.extend(outcome.err());
     fail_with(launched.errors)?;
     for job in jobs.iter().filter(|job| scope.is_named(job_name(job))) {
