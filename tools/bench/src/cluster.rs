@@ -299,3 +299,9 @@ pub fn busybox_layout(dir: &Path) -> Result<String> {
 pub fn is_terminal(state: i32) -> bool {
     wire::v1::TaskState::try_from(state).is_ok_and(|state| model::TaskState::from(state).is_terminal())
 }
+
+/// For the pace of a load, and for time that must pass.
+#[allow(clippy::disallowed_methods)]
+pub fn pause(duration: Duration) {
+    std::thread::sleep(duration);
+}

@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use integration::client::Request;
-use integration::docker::Docker;
 use integration::third_party::{proxies_dir, traefik_command};
 use serde_json::json;
 
 use crate::cluster::{Process, free_port, run_command, wait_until};
+use crate::compose_tools::{ComposeTools, Tool};
 use crate::figures::{Figures, millis};
 
 const UPDATES: u32 = 3;
@@ -36,9 +36,9 @@ volumes: {data: }
 ";
 
 #[derive(Default)]
-struct Requests {
+pub struct Requests {
     sent: u32,
-    failed: u32,
+    pub failed: u32,
     longest: Duration,
 }
 
@@ -48,21 +48,14 @@ impl Requests {
     }
 }
 
-/// `tepui_compose` makes the command `tepui compose` for a cluster whose ingress is at `ingress`.
-pub fn compare(
-    figures: &mut Figures,
-    dir: &Path,
-    image: &str,
-    tepui_compose: &(dyn Fn() -> Command + Sync),
-    ingress: SocketAddr,
-    docker: &Docker,
-) -> Result<()> {
+pub fn compare(figures: &mut Figures, tools: &ComposeTools) -> Result<()> {
+    let ComposeTools { dir, image, docker, ingress, .. } = tools;
     let project = dir.join("routed");
     fs::create_dir(&project)?;
     fs::write(project.join("compose.yaml"), PROJECT.replace("IMAGE", image))?;
 
     let what = format!("requests during {UPDATES} updates of one replica");
-    let ours = count_requests(&project, tepui_compose, ingress)?;
+    let ours = count_requests(&project, &|| tools.compose(Tool::Tepui), *ingress)?;
     figures.note(&what, &ours.summary());
     // A request that the old instance has accepted fails when it stops.
     figures.size("failed requests per update", f64::from(ours.failed) / f64::from(UPDATES), "", 1.0);
@@ -104,11 +97,12 @@ fn count_requests(
     Ok(requests)
 }
 
-fn send_during(
-    update: impl FnOnce() -> Result<()> + Send,
+/// Sends requests to `web.example` while `update` runs.
+pub fn send_during<T: Send>(
+    update: impl FnOnce() -> Result<T> + Send,
     proxy: SocketAddr,
     requests: &mut Requests,
-) -> Result<()> {
+) -> Result<T> {
     thread::scope(|scope| {
         let update = scope.spawn(update);
         let mut clients = Vec::new();
@@ -132,7 +126,7 @@ fn send_during(
     })
 }
 
-fn fetch_page(proxy: SocketAddr) -> Option<String> {
+pub fn fetch_page(proxy: SocketAddr) -> Option<String> {
     let reply = Request::new("GET", "/").header("Host", "web.example").send(proxy).ok()?;
     (reply.status == 200).then(|| reply.text())
 }

@@ -9,9 +9,11 @@
 mod allocator;
 mod build;
 mod cluster;
+mod compose_tools;
 mod console;
 mod container;
 mod density;
+mod everyday;
 mod failed_requests;
 mod failover;
 mod figures;
@@ -74,6 +76,9 @@ const BENCHMARKS: &[(&str, Benchmark)] = &[
     ("marathon", marathon::run),
     ("jobs", jobs::run),
     ("stack", stack::run),
+    ("updates", everyday::updates::run),
+    ("mounts", everyday::mounts::run),
+    ("streams", everyday::streams::run),
     ("build", build::run),
     ("push", push::run),
     ("volumes", volumes::run),

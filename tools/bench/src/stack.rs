@@ -4,15 +4,14 @@
 use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use integration::FreshHost;
-use integration::docker::{self, Docker};
+use integration::docker;
 use integration::network::Network;
 
 use crate::cluster::{Process, Registry, busybox_layout, run_command, tepui_binary, timed, wait_until};
+use crate::compose_tools::{ComposeTools, TOOLS};
 use crate::failed_requests;
 use crate::figures::{Figures, Limits, millis, percentile};
 use crate::worker::is_rerun;
@@ -64,36 +63,15 @@ pub fn run(figures: &mut Figures) -> Result<()> {
 
 /// Docker and `tepui server --agent` take turns on one host. The first round pulls the image and doesn't count.
 fn compare(figures: &mut Figures) -> Result<()> {
-    let network = Network::with_hosts(1);
-    let mut host = FreshHost::boot(network.host(0), "bench");
-    let dir = &host.path("");
-    let registry = Registry::start(dir)?;
-    let project = dir.join("tiers");
-    let image = registry.push(&busybox_layout(dir)?, "busybox")?;
-    write_tiers(&project, &image)?;
-    let docker = Docker::start(&host.network, &[]);
-
-    let binary = tepui_binary()?;
-    let tepui = |name: &str| {
-        let mut command = Command::new(&binary);
-        command.arg(name).env("HOME", dir).env_remove("XDG_CONFIG_HOME").env_remove("TEPUI_CONTEXT");
-        command
-    };
-
-    let flags = format!("--agent --ip={} '--resources=cpus:8;mem:8192'", host.network.ip);
-    let server = host.start(&format!("'{}' server {flags}", binary.display()));
-    wait_until("the login", || {
-        let printed = server.stdout();
-        let token = printed.split_whitespace().find(|word| word.starts_with("--join=tepui-user@"));
-        token.is_some_and(|token| run_command(tepui("login").arg(token)).is_ok())
-    })?;
-    wait_until("the agent", || run_command(tepui("run").args(["--", "true"])).is_ok())?;
+    let tools = ComposeTools::start()?;
+    let project = tools.dir.join("tiers");
+    write_tiers(&project, &tools.image)?;
 
     let mut times: [[Vec<Duration>; 2]; STEPS.len()] = Default::default();
     for _ in 0..=ROUNDS {
-        for side in 0..2 {
+        for (side, tool) in TOOLS.into_iter().enumerate() {
             for (step, times) in STEPS.iter().zip(&mut times) {
-                let mut compose = if side == 0 { tepui("compose") } else { docker.compose() };
+                let mut compose = tools.compose(tool);
                 compose.args(step.arguments).env("EDIT", step.edit).current_dir(&project);
                 times[side].push(timed(&mut compose)?);
             }
@@ -109,7 +87,7 @@ fn compare(figures: &mut Figures) -> Result<()> {
         }
     }
 
-    failed_requests::compare(figures, dir, &image, &|| tepui("compose"), host.network.socket(80), &docker)
+    failed_requests::compare(figures, &tools)
 }
 
 fn write_tiers(dir: &Path, image: &str) -> Result<()> {

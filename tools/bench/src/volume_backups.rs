@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use crate::cluster::{Cluster, Process, busybox_layout, run_command, tepui_binary, timed, wait_until};
+use crate::cluster::{Cluster, Process, busybox_layout, pause, run_command, tepui_binary, timed, wait_until};
 use crate::figures::{Figures, Limits, millis, percentile};
 use crate::page_cache;
 
@@ -65,7 +65,7 @@ impl Shape {
                 .open(parent.join(number.to_string()))?;
             io::copy(&mut (&random).take(bytes), &mut file)?;
         }
-        std::thread::sleep(SETTLE_TIME);
+        pause(SETTLE_TIME);
         Ok(())
     }
 }
@@ -113,7 +113,7 @@ impl Bench<'_> {
         while fs::read_dir(self.dir.join("agent/volumes/destroyed"))
             .is_ok_and(|mut entries| entries.next().is_some())
         {
-            std::thread::sleep(Duration::from_millis(100));
+            pause(Duration::from_millis(100));
         }
         // Room for a copy and for the repository's new data.
         page_cache::prepare(1000)?;

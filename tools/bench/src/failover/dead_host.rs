@@ -14,6 +14,7 @@ use integration::{FreshHost, Host, Network, Registry, within};
 use serde_json::Value;
 
 use super::swarm;
+use crate::cluster::pause;
 use crate::figures::Figures;
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(180);
@@ -122,12 +123,6 @@ fn measure(figures: &mut Figures, case: &Case) -> Result<()> {
     figures.note("the same: its roles, and the longest GET", &format!("{roles:?}, {longest:.1?}"));
     figures.size("the same: failed GETs", failed as f64, "", 0.0);
     Ok(())
-}
-
-/// The clients' pace is part of the load.
-#[allow(clippy::disallowed_methods)]
-fn pause(duration: Duration) {
-    thread::sleep(duration);
 }
 
 fn visit(ingress: SocketAddr) -> Visit {
