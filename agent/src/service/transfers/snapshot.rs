@@ -21,7 +21,7 @@ use runtime::ContainerId;
 use rustix::fs::{Mode, OFlags};
 
 use super::job::Job;
-use super::mirror::{Change, Receiver, Sender, Spool, Writers};
+use super::mirror::{Change, Receiver, Sender, Spool, Writers, relay};
 use super::staging::{DISK_FULL, Staging, describe_shortage};
 use super::{Result, TransferError, Transfers, gate, refused};
 use crate::logic::View;
@@ -407,11 +407,12 @@ impl Transfers {
 
         match (&mut copy.method, writers) {
             (Method::Passes(sender, destination), Writers::Running) if copy.bytes > SMALL_VOLUME => {
-                sender.copy_ahead(data, &mut |change| destination.apply(change), &check)
+                relay(|change| destination.apply(change), |sink| sender.copy_ahead(data, sink, &check))
             }
-            (Method::Passes(sender, destination), Writers::Stopped) => {
-                sender.pass(data, writers, &mut |change| destination.apply(change), &check).map(drop)
-            }
+            (Method::Passes(sender, destination), Writers::Stopped) => relay(
+                |change| destination.apply(change),
+                |sink| sender.pass(data, writers, sink, &check).map(drop),
+            ),
             (Method::Reflink, Writers::Stopped) => {
                 let mut cp = program("cp")?;
                 cp.args(["-a", "-x", "-T", "--reflink=auto"]).arg(data).arg(copy.staging.data());

@@ -6,6 +6,7 @@
 //! and extended attributes.
 
 mod receiver;
+mod relay;
 mod sender;
 mod spool;
 mod spool_archive;
@@ -17,6 +18,7 @@ use std::io::{self, Read, Write};
 use prost::Message;
 
 pub(super) use receiver::Receiver;
+pub(super) use relay::relay;
 pub(super) use sender::{Sender, Writers};
 pub(super) use spool::Spool;
 

@@ -14,7 +14,7 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use rustix::fs::{Dir, Mode, OFlags, SeekFrom, openat, readlinkat};
+use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, SeekFrom, StatxFlags, openat, readlinkat, statx};
 use rustix::io::Errno;
 
 use super::super::{Result, TICK, TransferError, refused};
@@ -204,6 +204,10 @@ impl<'a> Pass<'a> {
     /// Sends the changes of one directory entry, which the receiver has as `sent`.
     /// Returns what the receiver then has under the name.
     fn send_entry(&mut self, parent: &File, name: &[u8], sent: Option<Known>) -> Result<Option<Known>> {
+        if is_unchanged(parent, name, sent.as_ref()) {
+            return Ok(sent);
+        }
+
         let opened = loop {
             match self.open(parent, name, sent.as_ref()) {
                 // The kernel breaks the lease that another process has on the file.
@@ -355,6 +359,16 @@ impl<'a> Pass<'a> {
         }
         Ok(blocks)
     }
+}
+
+/// Recognises most unchanged files with one system call. Those with several names need more.
+fn is_unchanged(parent: &File, name: &[u8], sent: Option<&Known>) -> bool {
+    let Some(Known::File { stamp: Some(stamp), .. }) = sent else { return false };
+    statx(parent, name, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::BASIC_STATS).is_ok_and(|stat| {
+        FileType::from_raw_mode(stat.stx_mode.into()) == FileType::RegularFile
+            && stat.stx_nlink == 1
+            && *stamp == [stat.stx_ino, stat.stx_ctime.tv_sec.cast_unsigned(), stat.stx_ctime.tv_nsec.into()]
+    })
 }
 
 /// The inode and change time, by which an unchanged file is recognised.
