@@ -95,10 +95,20 @@ impl Registry {
 
     /// Whether a blob or a whole image is stored. `item` is its path below the repository, such as `blobs/DIGEST`.
     pub async fn has(&self, repository: &Repository, item: String) -> anyhow::Result<bool> {
+        Ok(self.head(repository, item).await?.is_some())
+    }
+
+    /// The size of what [is stored](Registry::has).
+    pub async fn size(&self, repository: &Repository, item: String) -> anyhow::Result<Option<u64>> {
+        let headers = self.head(repository, item).await?;
+        Ok(headers.and_then(|headers| headers.get(http::header::CONTENT_LENGTH)?.to_str().ok()?.parse().ok()))
+    }
+
+    async fn head(&self, repository: &Repository, item: String) -> anyhow::Result<Option<http::HeaderMap>> {
         match self.send(&request(Method::HEAD, format!("/v2/{repository}/{item}"))).await {
             // A response to HEAD has no error message, so a denial counts as "not stored". The upload then reports it.
-            Err(error) if is_denial(&error) => Ok(false),
-            other => other.map(|_| true),
+            Err(error) if is_denial(&error) => Ok(None),
+            other => other.map(|response| Some(response.headers)),
         }
     }
 

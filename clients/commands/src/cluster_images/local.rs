@@ -59,6 +59,11 @@ impl Blob {
         Ok(Blob { size: file.metadata()?.len(), offset: 0, file })
     }
 
+    /// A blob that the registry has, and whose `file` was never written.
+    pub fn absent(file: PathBuf, size: u64) -> Blob {
+        Blob { file, offset: 0, size }
+    }
+
     /// Reads up to `CHUNK_BYTES`, starting at the offset `from` within the blob.
     fn chunk(&self, from: u64) -> io::Result<Vec<u8>> {
         self.read(from, CHUNK_BYTES)

@@ -23,6 +23,7 @@ pub(super) fn describe(
     mount: Mount<'_>,
     payload: Payload<'_>,
     covered: &BTreeSet<String>,
+    secrets: BTreeSet<PathBuf>,
 ) -> LargeDirectory {
     let number = mount_number(mount.target);
     // This can't collide with a service's repository, because ids of services have no underscores.
@@ -32,7 +33,7 @@ pub(super) fn describe(
     let known_image = service.context.options.build.made.get(&repository).or(deployed.as_ref());
     let image = known_image.cloned().unwrap_or_else(|| format!("{repository}@{UNKNOWN_DIGEST}"));
 
-    let mut except = secrets_in(service, payload.path);
+    let mut except = secrets;
     except.extend(covered.iter().map(PathBuf::from));
     // `.git` may contain credentials, and changes with each fetch.
     except.insert(".git".into());
@@ -85,17 +86,22 @@ pub(super) fn secrets_in(service: &Service<'_>, source: &Path) -> BTreeSet<PathB
 
 /// The paths named `.env` or `.env.*` in the top two levels of a directory.
 fn env_paths_in(source: &Path) -> Vec<PathBuf> {
-    let list = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten().collect::<Vec<_>>();
-    let mut entries = Vec::new();
+    let list = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten();
+    let is_env = |entry: &fs::DirEntry| {
+        let name = entry.file_name();
+        name.to_str().is_some_and(|name| name == ".env" || name.starts_with(".env."))
+    };
+
+    let mut paths = Vec::new();
     for entry in list(source) {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            entries.extend(list(&entry.path()));
+            paths.extend(list(&entry.path()).filter(is_env).map(|entry| entry.path()));
         }
-        entries.push(entry);
+        if is_env(&entry) {
+            paths.push(entry.path());
+        }
     }
-    let is_env = |name: &str| name == ".env" || name.starts_with(".env.");
-    entries.retain(|entry| entry.file_name().to_str().is_some_and(is_env));
-    entries.iter().map(fs::DirEntry::path).collect()
+    paths
 }
 
 #[cfg(test)]

@@ -189,14 +189,15 @@ impl Builder<'_> {
         // Agents copy the files below another mount of the same volume too.
         let parts = self.storage.sources.subpath_targets(service.name, payload.volume);
         let covered = below(&(&self.targets - &parts), mount.target);
-        for file in large_directory::secrets_in(service, source) {
+        let secrets = large_directory::secrets_in(service, source);
+        for file in &secrets {
             if !covered.iter().any(|mount_point| file.starts_with(mount_point)) {
-                let content = self.reader.read_entry(source, mount.target, &file);
+                let content = self.reader.read_entry(source, mount.target, file);
                 self.add_files(mount.node, shown, content, Access::default());
             }
         }
 
-        let directory = large_directory::describe(service, self.index, mount, payload, &covered);
+        let directory = large_directory::describe(service, self.index, mount, payload, &covered, secrets);
 
         let prefix = if directory.is_copied { SOURCE_PREFIX } else { "" };
         let volume = definition::Volume::at(&format!("{prefix}{}", mount.target), false);

@@ -83,6 +83,10 @@ impl HashCache {
         HashCache { file, stored, used: Vec::new(), has_grown: false }
     }
 
+    pub fn find(&self, key: Key) -> Option<Hash> {
+        self.stored.get(&key).copied()
+    }
+
     /// The remembered hash, or else the computed one. Nothing is remembered without a key.
     pub fn get(
         &mut self,
@@ -90,7 +94,7 @@ impl HashCache {
         compute: impl FnOnce() -> anyhow::Result<Hash>,
     ) -> anyhow::Result<Hash> {
         let Some(key) = key else { return compute() };
-        let stored = self.stored.get(&key).copied();
+        let stored = self.find(key);
         self.has_grown |= stored.is_none();
 
         let hash = stored.map_or_else(compute, Ok)?;

@@ -3,6 +3,7 @@
 
 mod builder;
 mod hash_cache;
+mod listing;
 pub(crate) mod pack;
 pub(crate) mod prebuilt;
 pub(crate) mod push;
@@ -26,6 +27,7 @@ use stack::registry::Registry;
 use tempfile::TempDir;
 
 use self::builder::{BuiltImage, Program, Request, is_host_platform};
+use self::listing::Listing;
 use crate::cluster_images::local::{LocalImage, scratch_parent};
 use crate::cluster_images::upload;
 
@@ -109,8 +111,10 @@ enum Content {
 /// The results for a directory, which several services may mount.
 #[derive(Default)]
 struct Packing {
-    fingerprint: String,
-    image: Option<Arc<LocalImage>>,
+    /// With the fingerprint.
+    listed: Option<(Arc<Listing>, String)>,
+    /// With the layers that it lacks, since the registry has them.
+    image: Option<(Arc<LocalImage>, BTreeMap<String, u64>)>,
 }
 
 /// Builds and packs all images, and then pushes them. Returns the name of each image by its repository. A dry run
@@ -243,12 +247,18 @@ async fn pack<'a>(
     names: &mut BTreeMap<String, String>,
 ) -> anyhow::Result<Option<Made<'a>>> {
     let LargeDirectory { service, repository, deployed, source, .. } = directory;
-    if packing.fingerprint.is_empty() {
-        let owned_directory = directory.clone();
-        packing.fingerprint = spawn_blocking(move || pack::fingerprint(&owned_directory)).await??;
-    }
+    let (listing, fingerprint) = match packing.listed.clone() {
+        Some(listed) => listed,
+        None => {
+            let directory = directory.clone();
+            let list = move || {
+                let listing = Listing::read(&directory)?;
+                pack::fingerprint(&directory, &listing).map(|fingerprint| (Arc::new(listing), fingerprint))
+            };
+            packing.listed.insert(spawn_blocking(list).await??).clone()
+        }
+    };
 
-    let fingerprint = packing.fingerprint.clone();
     let prefix = format!("{repository}:{fingerprint}@");
     let unchanged = deployed.as_ref().and_then(|name| name.strip_prefix(&prefix));
     let Some(registry) = registry else {
@@ -268,17 +278,36 @@ async fn pack<'a>(
         "it contains the directory for temporary files; set TMPDIR to another one"
     );
 
-    let owned_directory = directory.clone();
-    let platform = work.platforms.first().cloned().unwrap_or_default();
-    let image = match packing.image.clone() {
-        Some(image) => image,
+    let stored = find_stored_layers(registry, directory, &listing).await?;
+    let image = match packing.image.clone().filter(|(_, lacking)| *lacking == stored) {
+        Some((image, _)) => image,
         None => {
-            Arc::new(spawn_blocking(move || pack::image(&owned_directory, &platform, &scratch_path)).await??)
+            let (directory, lacking) = (directory.clone(), stored.clone());
+            let platform = work.platforms.first().cloned().unwrap_or_default();
+            let pack = move || pack::image(&directory, &listing, &lacking, &platform, &scratch_path);
+            Arc::new(spawn_blocking(pack).await??)
         }
     };
-    packing.image = Some(image.clone());
+    packing.image = Some((image.clone(), stored));
     let origin = format!("packed {}", source.file_name().unwrap_or_default().display());
     Ok(Some(Made { service, repository, origin, content: Content::Packed(image, fingerprint), scratch }))
+}
+
+/// The layers of a directory that its repository has already, with their sizes.
+async fn find_stored_layers(
+    registry: &Registry,
+    directory: &LargeDirectory,
+    listing: &Arc<Listing>,
+) -> anyhow::Result<BTreeMap<String, u64>> {
+    let repository = &on_servers(&directory.repository)?;
+    let (directory, listing) = (directory.clone(), listing.clone());
+    let known = spawn_blocking(move || pack::known_layers(&directory, &listing)).await?;
+
+    let lookups = known.into_iter().map(async |digest| {
+        let size = registry.size(repository, format!("blobs/{digest}")).await?;
+        anyhow::Ok(size.map(|size| (digest, size)))
+    });
+    Ok(futures_util::future::try_join_all(lookups).await?.into_iter().flatten().collect())
 }
 
 impl Made<'_> {

@@ -8,14 +8,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use compose::build::LargeDirectory;
-use model::project_files::{
-    DIRECTORY_BITS, LINK, MAX_LARGE_BYTES, MAX_LARGE_ENTRIES, SINGLE_FILE, keeps_access,
-};
+use model::project_files::{DIRECTORY_BITS, LINK, SINGLE_FILE, keeps_access};
 use ring::digest::{Context, SHA256, digest};
 use serde_json::json;
 use tar::{EntryType, Header};
 
 use super::hash_cache::{Hash, HashCache, Key, Stamps};
+use super::listing::{Entry, Listing, in_parallel};
 use crate::cluster_images::local::{Blob, Hashing, LAYER, Layer, LocalImage};
 
 /// A directory up to this size is one layer.
@@ -29,79 +28,43 @@ const MAX_COMPARED_ENTRIES: usize = 2000;
 /// The size up to which it reads them if their times suggest a change.
 const MAX_CONFIRMED_BYTES: u64 = 64 << 20;
 
-/// By relative path, so each directory is before its content.
-type Entries = BTreeMap<PathBuf, Metadata>;
-
-fn check_limits(bytes: u64, entries: usize) -> anyhow::Result<()> {
-    ensure!(
-        bytes <= MAX_LARGE_BYTES && entries <= MAX_LARGE_ENTRIES,
-        "it exceeds the limit of {} GB and {MAX_LARGE_ENTRIES} files; put data into a named volume with `tepui cp`",
-        MAX_LARGE_BYTES >> 30
-    );
-    Ok(())
-}
-
-/// Lists the files, directories and symlinks to pack, within the size limits. Symlinks in it are not followed.
-fn list(directory: &LargeDirectory) -> anyhow::Result<Entries> {
-    let root_metadata = fs::metadata(&directory.source)?;
-    if root_metadata.is_file() {
-        check_limits(root_metadata.len(), 1)?;
-        return Ok(Entries::from([(SINGLE_FILE.into(), root_metadata)]));
-    }
-
-    let mut entries = Entries::new();
-    let mut unvisited = vec![PathBuf::new()];
-    let mut bytes = 0;
-    while let Some(parent) = unvisited.pop() {
-        let absolute = directory.source.join(&parent);
-        for entry in fs::read_dir(&absolute).with_context(|| format!("can't read {}", absolute.display()))? {
-            let entry = entry?;
-            let path = parent.join(entry.file_name());
-            let is_beside = |only: &PathBuf| !path.starts_with(only) && !only.starts_with(&path);
-            if directory.only.as_ref().is_some_and(is_beside)
-                || directory.except.contains(&path)
-                || path == Path::new(SINGLE_FILE)
-            {
-                continue;
-            }
-            ensure!(
-                !entry.file_name().as_encoded_bytes().starts_with(b".wh."),
-                "images reserve names that start with .wh.; rename {}",
-                path.display()
-            );
-
-            let metadata = entry.metadata()?;
-            if metadata.is_dir() {
-                unvisited.push(path.clone());
-            } else if metadata.is_file() {
-                bytes += metadata.len();
-            } else if !metadata.is_symlink() {
-                continue;
-            }
-            entries.insert(path, metadata);
-            check_limits(bytes, entries.len())?;
-        }
-    }
-    Ok(entries)
-}
-
 /// Divides the entries into layers, so that an edit changes only one, and sources share none with large data.
-fn split(entries: Entries) -> Vec<Entries> {
-    if entries.values().map(Metadata::len).sum::<u64>() <= MAX_UNSPLIT_BYTES {
-        return vec![entries];
+fn split(entries: &[Entry]) -> Vec<Vec<&Entry>> {
+    if total_bytes(entries) <= MAX_UNSPLIT_BYTES {
+        return vec![entries.iter().collect()];
     }
-    let mut layers = BTreeMap::<(usize, u8), Entries>::new();
-    for (path, metadata) in &entries {
+
+    let number_of =
+        |path: &Path| digest(&SHA256, path.as_os_str().as_encoded_bytes()).as_ref()[0] % LAYERS_PER_CLASS;
+    let top_number = number_of(Path::new(""));
+    // The indexes of each layer's entries, and those of the directories above the current entry, with their numbers.
+    let mut layers = BTreeMap::<(usize, u8), Vec<usize>>::new();
+    let mut parents: Vec<(usize, u8)> = Vec::new();
+    for (index, (path, metadata)) in entries.iter().enumerate() {
+        parents.truncate(path.as_os_str().as_encoded_bytes().iter().filter(|byte| **byte == b'/').count());
         let class = SIZE_CLASSES.iter().filter(|size| metadata.is_file() && metadata.len() >= **size).count();
         // Small files stay with their directory, which would otherwise be in each layer.
         let is_small_file = class == 0 && !metadata.is_dir();
-        let key = if is_small_file { path.parent().unwrap_or(path) } else { path.as_path() };
-        let number = digest(&SHA256, key.as_os_str().as_encoded_bytes()).as_ref()[0] % LAYERS_PER_CLASS;
+        let number = if is_small_file {
+            parents.last().map_or(top_number, |(_, number)| *number)
+        } else {
+            number_of(path)
+        };
+
         // Each layer also gets the parent directories of its entries.
-        let chain = path.ancestors().filter_map(|path| Some((path.to_owned(), entries.get(path)?.clone())));
-        layers.entry((class, number)).or_default().extend(chain);
+        let layer = layers.entry((class, number)).or_default();
+        let last = layer.last().copied();
+        layer.extend(parents.iter().map(|(parent, _)| *parent).filter(|parent| Some(*parent) > last));
+        layer.push(index);
+        if metadata.is_dir() {
+            parents.push((index, number));
+        }
     }
-    layers.into_values().collect()
+    layers.into_values().map(|layer| layer.into_iter().map(|index| &entries[index]).collect()).collect()
+}
+
+fn total_bytes(entries: &[Entry]) -> u64 {
+    entries.iter().map(|(_, metadata)| metadata.len()).sum()
 }
 
 /// What an archive tells about its files besides their content.
@@ -120,25 +83,25 @@ fn has_own_access(directory: &LargeDirectory, metadata: &Metadata) -> bool {
 
 /// The local path of an entry. The name `SINGLE_FILE` stands for a source that is a file.
 fn source_of(directory: &LargeDirectory, path: &Path) -> PathBuf {
-    if path == Path::new(SINGLE_FILE) { directory.source.clone() } else { directory.source.join(path) }
+    if path.as_os_str() == SINGLE_FILE { directory.source.clone() } else { directory.source.join(path) }
 }
 
 /// Writes the archive and returns its digest.
-fn write(
+fn write<'a>(
     directory: &LargeDirectory,
-    entries: Entries,
+    entries: impl IntoIterator<Item = &'a Entry>,
     Details { has_times, has_access }: Details,
     output: impl Write,
 ) -> anyhow::Result<String> {
     let mut archive = tar::Builder::new(Hashing::new(output));
     for (path, metadata) in entries {
-        let source = source_of(directory, &path);
+        let source = source_of(directory, path);
         let mut header = Header::new_gnu();
         // By default only the owner's execute bit carries over.
         header.set_mode(if metadata.mode() & 0o100 == 0 { 0o644 } else { 0o755 });
         header.set_uid(0);
         header.set_gid(0);
-        if has_access && has_own_access(directory, &metadata) {
+        if has_access && has_own_access(directory, metadata) {
             header.set_mode(metadata.mode() & if metadata.is_dir() { DIRECTORY_BITS } else { 0o777 });
             header.set_uid(metadata.uid().into());
             header.set_gid(metadata.gid().into());
@@ -150,16 +113,16 @@ fn write(
 
         if metadata.is_symlink() {
             header.set_entry_type(EntryType::Symlink);
-            archive.append_link(&mut header, &path, fs::read_link(&source)?)?;
+            archive.append_link(&mut header, path, fs::read_link(&source)?)?;
         } else if metadata.is_dir() {
             header.set_entry_type(EntryType::Directory);
-            archive.append_data(&mut header, &path, io::empty())?;
+            archive.append_data(&mut header, path, io::empty())?;
         } else {
             header.set_entry_type(EntryType::Regular);
             header.set_size(metadata.len());
             let file = File::open(&source).with_context(|| format!("can't read {}", source.display()))?;
             let mut content = file.take(metadata.len());
-            archive.append_data(&mut header, &path, &mut content)?;
+            archive.append_data(&mut header, path, &mut content)?;
             ensure!(content.limit() == 0, "{} changed while it was read; try again", source.display());
         }
     }
@@ -171,12 +134,10 @@ fn write(
 
 /// Identifies the content, and is the same in each checkout. The image's digest isn't: it covers the files' times,
 /// which web servers need for caching. Blocks.
-pub(crate) fn fingerprint(directory: &LargeDirectory) -> anyhow::Result<String> {
-    let stamps = Stamps::new(&directory.source);
-    let entries = list(directory)?;
-
+pub(crate) fn fingerprint(directory: &LargeDirectory, listing: &Listing) -> anyhow::Result<String> {
+    let Listing { entries, stamps } = listing;
     let mut cache = open_cache(directory, "fingerprint");
-    let hash = cache.get(state_of(&entries, &stamps), || hash_entries(directory, entries, true))?;
+    let hash = cache.get(state_of(entries, stamps), || hash_entries(directory, entries, true))?;
     cache.save();
     Ok(fingerprint_text(hash))
 }
@@ -191,7 +152,7 @@ fn open_cache(directory: &LargeDirectory, kind: &str) -> HashCache {
 }
 
 /// A key that changes with any of the entries.
-fn state_of(entries: &Entries, stamps: &Stamps) -> Option<Key> {
+fn state_of<'a>(entries: impl IntoIterator<Item = &'a Entry>, stamps: &Stamps) -> Option<Key> {
     let mut state = Context::new(&SHA256);
     for (path, metadata) in entries {
         state.update(&stamps.of(metadata)?);
@@ -206,7 +167,7 @@ fn parse_digest(digest: &str) -> anyhow::Result<Hash> {
 }
 
 /// `with_access`: whether the owners and modes of files count.
-fn hash_entries(directory: &LargeDirectory, entries: Entries, with_access: bool) -> anyhow::Result<Hash> {
+fn hash_entries(directory: &LargeDirectory, entries: &[Entry], with_access: bool) -> anyhow::Result<Hash> {
     parse_digest(&write(
         directory,
         entries,
@@ -218,15 +179,15 @@ fn hash_entries(directory: &LargeDirectory, entries: Entries, with_access: bool)
 /// Whether a directory differs from the `image` that a container got at `since`, in seconds of Unix time. The modification
 /// times decide whether a larger one is read, and replace reading for the largest. Blocks.
 pub(crate) fn has_changed(directory: &LargeDirectory, image: &str, since: f64) -> anyhow::Result<bool> {
-    let entries = list(directory)?;
-    let bytes: u64 = entries.values().map(Metadata::len).sum();
+    let Listing { entries, .. } = Listing::read(directory)?;
+    let bytes = total_bytes(&entries);
     if bytes > MAX_COMPARED_BYTES || entries.len() > MAX_COMPARED_ENTRIES {
         let is_newer = |metadata: &Metadata| {
             let age =
                 metadata.modified().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
             age.is_some_and(|age| age.as_secs_f64() > since)
         };
-        let newer_count = entries.values().filter(|metadata| is_newer(metadata)).count();
+        let newer_count = entries.iter().filter(|(_, metadata)| is_newer(metadata)).count();
         if newer_count == 0 {
             return Ok(false);
         }
@@ -237,28 +198,28 @@ pub(crate) fn has_changed(directory: &LargeDirectory, image: &str, since: f64) -
     }
 
     let is_in_image = |with_access| -> anyhow::Result<bool> {
-        let hash = hash_entries(directory, entries.clone(), with_access)?;
+        let hash = hash_entries(directory, &entries, with_access)?;
         Ok(image.contains(&format!(":{}@", fingerprint_text(hash))))
     };
     // A running container may have an image in which all users can read all files.
-    let has_access = entries.values().any(|metadata| has_own_access(directory, metadata));
+    let has_access = entries.iter().any(|(_, metadata)| has_own_access(directory, metadata));
     Ok(!(is_in_image(true)? || (has_access && is_in_image(false)?)))
 }
 
 /// The relative path of each file with its SHA-256, and of each symlink with its target. Blocks.
 pub(crate) fn hashes(directory: &LargeDirectory) -> anyhow::Result<Vec<(String, String)>> {
-    let stamps = Stamps::new(&directory.source);
+    let Listing { entries, stamps } = Listing::read(directory)?;
     let mut cache = open_cache(directory, "files");
 
     let mut hashes = Vec::new();
-    for (path, metadata) in list(directory)?.into_iter().filter(|(_, metadata)| !metadata.is_dir()) {
-        let source = source_of(directory, &path);
+    for (path, metadata) in entries.into_iter().filter(|(_, metadata)| !metadata.is_dir()) {
+        let source = || source_of(directory, &path);
         let hash = if metadata.is_symlink() {
-            format!("{LINK}{}", fs::read_link(source)?.display())
+            format!("{LINK}{}", fs::read_link(source())?.display())
         } else {
             hex::encode(cache.get(stamps.of(&metadata), || {
                 let mut hashing = Hashing::new(io::sink());
-                io::copy(&mut File::open(source)?, &mut hashing)?;
+                io::copy(&mut File::open(source())?, &mut hashing)?;
                 parse_digest(&hashing.finish())
             })?)
         };
@@ -269,23 +230,50 @@ pub(crate) fn hashes(directory: &LargeDirectory) -> anyhow::Result<Vec<(String, 
     Ok(hashes)
 }
 
-/// Makes the image in an empty directory. Blocks.
+/// The digests of the layers that an earlier command has packed from the same files. Blocks.
+pub(crate) fn known_layers(directory: &LargeDirectory, listing: &Listing) -> Vec<String> {
+    let cache = open_cache(directory, "layers");
+    let hashes =
+        split(&listing.entries).into_iter().filter_map(|layer| cache.find(state_of(layer, &listing.stamps)?));
+    hashes.map(digest_text).collect()
+}
+
+fn digest_text(hash: Hash) -> String {
+    format!("sha256:{}", hex::encode(hash))
+}
+
+/// Makes the image in an empty directory. The [known](known_layers) layers that are `stored`, with their sizes, aren't
+/// packed again, and can't be read. Blocks.
 pub(crate) fn image(
     directory: &LargeDirectory,
+    listing: &Listing,
+    stored: &BTreeMap<String, u64>,
     platform: &str,
     scratch: &Path,
 ) -> anyhow::Result<LocalImage> {
-    let mut layers = Vec::new();
-    for (number, entries) in split(list(directory)?).into_iter().enumerate() {
+    let mut cache = open_cache(directory, "layers");
+    let parts = Vec::from_iter(split(&listing.entries).into_iter().enumerate());
+    let packed = in_parallel(&parts, |(number, entries)| {
+        let state = state_of(entries.iter().copied(), &listing.stamps);
         let file = scratch.join(number.to_string());
-        let digest = write(
-            directory,
-            entries,
-            Details { has_times: true, has_access: true },
-            BufWriter::with_capacity(1 << 20, File::create(&file)?),
-        )?;
-        layers.push(Layer { digest, media_type: LAYER.to_owned(), blob: Blob::of_file(file)? });
+        let known = state.and_then(|state| cache.find(state)).map(digest_text);
+        let (digest, blob) =
+            if let Some((digest, size)) = known.and_then(|digest| stored.get_key_value(&digest)) {
+                (digest.clone(), Blob::absent(file, *size))
+            } else {
+                let output = BufWriter::with_capacity(1 << 20, File::create(&file)?);
+                let details = Details { has_times: true, has_access: true };
+                (write(directory, entries.iter().copied(), details, output)?, Blob::of_file(file)?)
+            };
+        Ok((state, Layer { digest, media_type: LAYER.to_owned(), blob }))
+    })?;
+
+    let mut layers = Vec::new();
+    for (state, layer) in packed {
+        cache.get(state, || parse_digest(&layer.digest))?;
+        layers.push(layer);
     }
+    cache.save();
 
     let digests: Vec<&String> = layers.iter().map(|layer| &layer.digest).collect();
     let config = scratch.join("config");
@@ -300,7 +288,38 @@ pub(crate) fn image(
 
 #[cfg(test)]
 mod tests {
+    use model::project_files::MAX_LARGE_BYTES;
+
     use super::*;
+
+    fn fingerprint(directory: &LargeDirectory) -> anyhow::Result<String> {
+        super::fingerprint(directory, &Listing::read(directory)?)
+    }
+
+    fn image(directory: &LargeDirectory, platform: &str, scratch: &Path) -> anyhow::Result<LocalImage> {
+        super::image(directory, &Listing::read(directory)?, &BTreeMap::new(), platform, scratch)
+    }
+
+    #[test]
+    fn each_layer_has_the_parents_of_its_entries_once() {
+        let root = tempfile::tempdir().unwrap();
+        for path in (0..40).map(|number| root.path().join(format!("a/{}/{number}", number % 5))) {
+            fs::create_dir_all(&path).unwrap();
+            fs::write(path.join("page"), "").unwrap();
+            File::create(path.join("video")).unwrap().set_len(1 << 20).unwrap();
+        }
+        let directory = LargeDirectory { source: root.path().to_owned(), ..LargeDirectory::default() };
+        let listing = Listing::read(&directory).unwrap();
+
+        let mut files = 0;
+        for layer in split(&listing.entries) {
+            let paths = Vec::from_iter(layer.iter().map(|(path, _)| path.as_path()));
+            assert!(paths.is_sorted_by(|a, b| a < b));
+            assert!(paths.iter().all(|path| *path == "a" || paths.contains(&path.parent().unwrap())));
+            files += layer.iter().filter(|(_, about)| about.is_file()).count();
+        }
+        assert_eq!(files, 80);
+    }
 
     #[test]
     fn new_source_file_leaves_the_layers_of_large_files_unchanged() {
