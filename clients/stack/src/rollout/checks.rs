@@ -47,6 +47,8 @@ pub(super) struct Checks<'a> {
     pub started: &'a BTreeMap<String, Option<String>>,
     /// The apps whose own 5xx fail the rollout.
     pub guarded: BTreeSet<String>,
+    /// The results of [`super::drain_check`], by the apps' ids.
+    pub judged: BTreeMap<String, Requests>,
 }
 
 impl Checks<'_> {
@@ -112,11 +114,12 @@ impl Checks<'_> {
         }
 
         if is_thorough {
-            let watched: Vec<_> = apps.iter().map(|app| (app, self.trigger(app))).collect();
-            for (evidence, requests) in
-                collected.iter_mut().zip(watch_requests(&self.clients.master, &watched).await)
-            {
-                evidence.requests = requests;
+            let unjudged = apps.iter().filter(|app| !self.judged.contains_key(&app.id));
+            let watched = Vec::from_iter(unjudged.map(|app| (app, self.trigger(app))));
+            let mut results = watch_requests(&self.clients.master, &watched).await.into_iter();
+            for (app, evidence) in apps.iter().zip(&mut collected) {
+                let requests = self.judged.get(&app.id).cloned().or_else(|| results.next());
+                evidence.requests = requests.unwrap_or(Requests::Unremarkable);
             }
         }
         collected

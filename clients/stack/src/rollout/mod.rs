@@ -3,6 +3,7 @@
 pub mod checks;
 pub mod conductor;
 pub mod create;
+mod drain_check;
 pub mod host_network;
 pub mod jobs;
 pub mod kept_images;
@@ -158,7 +159,9 @@ async fn run_guarding(
     }
     Box::pin(super::rollout::widening::run(marathon, plan)).await;
 
-    let Deployed { apps, started, mut recovery } = Box::pin(steps::run(clients, plan, wait, reruns)).await?;
+    let steps = Box::pin(steps::run(clients, plan, wait, reruns));
+    let (Deployed { apps, started, mut recovery }, judged) =
+        Box::pin(drain_check::during(clients, plan, wait, steps)).await?;
     // Chronos may run these as soon as it has them.
     let jobs = plan.job_order.iter().map(|index| (&plan.stack.objects[*index], &plan.actions[*index]));
     let others = jobs.filter(|(job, _)| {
@@ -168,7 +171,7 @@ async fn run_guarding(
         Box::pin(jobs::send(clients, plan, job, action)).await?;
     }
 
-    let checks = Checks { clients, plan, started: &started, guarded };
+    let checks = Checks { clients, plan, started: &started, guarded, judged };
     let is_working = Box::pin(checks.run(&apps, wait)).await?;
     for app in apps.iter().filter(|app| !app.deployments.is_empty() && revocable.contains(&&app.id)) {
         progress::note(format_args!(

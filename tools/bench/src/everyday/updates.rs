@@ -81,7 +81,7 @@ fn time_rollback(project: &Project<'_>) -> Result<[Duration; 2]> {
         wait_until("the verdict on the requests", || {
             (0..20).for_each(|_| drop(fetch_page(tools.ingress)));
             let status = tools.tepui("status").output();
-            status.is_ok_and(|status| String::from_utf8_lossy(&status.stdout).contains("requests"))
+            status.is_ok_and(|status| String::from_utf8_lossy(&status.stdout).contains("5xx"))
         })?;
         timed(tools.tepui("rollback").current_dir(&project.dir))
     })

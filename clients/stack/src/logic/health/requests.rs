@@ -38,7 +38,7 @@ pub enum Trigger {
 }
 
 /// What a check has seen.
-#[derive(PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Requests {
     /// No gateway reports the app, or it has recovered, or the master doesn't provide the figures to this user.
     Unremarkable,
