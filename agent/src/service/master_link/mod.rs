@@ -426,6 +426,7 @@ async fn connect(
         .tcp_nodelay(true)
         .initial_stream_window_size(windows.map(|[stream, _]| stream))
         .initial_connection_window_size(windows.map(|[_, connection]| connection))
+        .max_frame_size(windows.map(|[stream, _]| stream))
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .keep_alive_while_idle(true);
