@@ -5,20 +5,21 @@ use std::time::Duration;
 
 use api::secret_users::{Definition, Definitions, Sources, Workload, WorkloadKind};
 use axum::response::Response;
-use model::overview::{Agents, Explanation, ListQuery, UNKNOWN_STATE, VirtualAddresses};
+use model::overview::{Agents, Explanation, ListQuery, STACK_LABEL, UNKNOWN_STATE, VirtualAddresses};
 use model::problems::Problem;
 use model::volumes::VolumeList;
 use routing::default_route::{IngressInfo, label_key};
 use security::access::Path;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::Refusal;
 use super::admission::{check_stored, limit_problems, policy_problems, remedy};
 use super::json::{
-    addresses, dns_names, mark_lost_addresses, running_instances, stopped_hosts, vip_ports, wanted_services,
+    Rivals, addresses, dns_names, running_instances, stopped_hosts, vip_ports, wanted_services,
 };
 use super::server::{Api, ApiRequest, ok};
-use crate::logic::PathId;
+use crate::logic::spec::Spec;
+use crate::logic::{PathId, View};
 
 /// Timeout for the master's lists.
 pub(super) const MASTER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -60,9 +61,30 @@ impl Api {
         }
     }
 
+    /// The addresses of a stack's apps and pods by id, without the ports of their instances and the IPs of VIPs.
+    fn stack_addresses(&self, view: &View, stack: &str) -> Value {
+        let (mut ids, mut specs) = (Vec::new(), Vec::<&Spec>::new());
+        for (id, _, goal) in view.run_specs_below(&PathId::root()) {
+            if goal.spec.labels.get(STACK_LABEL).is_some_and(|name| name == stack) {
+                ids.push(id);
+                specs.push(&goal.spec);
+            }
+        }
+
+        let rivals = Rivals::new(view, &specs);
+        let (framework, gateway) = (&self.config.service.framework_name, self.config.gateway.get().copied());
+        let mut lists = json!({});
+        for (id, spec) in ids.into_iter().zip(specs) {
+            let mut list = addresses(spec, &[], framework, gateway, &VirtualAddresses::default());
+            rivals.mark_lost_addresses(id, &mut list["addresses"]);
+            lists[id.as_str()] = json!({"addresses": list["addresses"]});
+        }
+        lists
+    }
+
     /// `GET /overview/addresses?id=/web`, of apps and pods. With `stopped=GROUP`, gateways get the host names of the apps
     /// without instances, and with `wanted` the services that hold their routes. With `default_route=PATH`, commands
-    /// get an [`IngressInfo`].
+    /// get an [`IngressInfo`]. With `stack=NAME`, the console gets the addresses of a stack's apps.
     pub(super) async fn addresses(&self, request: &ApiRequest) -> Result<Response, Refusal> {
         if let Some(group) = request.parameters.get("stopped") {
             return Ok(ok(&json!(stopped_hosts(&request.view(), group))));
@@ -77,6 +99,10 @@ impl Api {
             return Ok(ok(&json!(info)));
         }
 
+        if let Some(stack) = request.parameters.get("stack") {
+            return Ok(ok(&self.stack_addresses(&request.view(), stack)));
+        }
+
         let id = PathId::new(request.parameters.get("id").unwrap_or_default().trim());
         let view = request.view();
         let (_, goal) = view.run_spec(&id).ok_or_else(|| Refusal::no_app(&id, None))?;
@@ -89,7 +115,7 @@ impl Api {
         };
 
         let mut answer = addresses(&goal.spec, &running_instances(&view, &id), framework, gateway, &vips);
-        mark_lost_addresses(&view, &id, &mut answer["addresses"]);
+        Rivals::new(&view, &[&goal.spec]).mark_lost_addresses(&id, &mut answer["addresses"]);
         answer["names"] = json!(dns_names(&id, &goal.spec, framework));
         Ok(ok(&answer))
     }

@@ -255,6 +255,12 @@ async fn the_explanation_of_an_app_names_its_closed_routes() {
     let request = HttpRequest::get("/overview/addresses?wanted=true");
     let wanted = client.send_request(&api, &request).await.unwrap();
     assert_eq!(String::from_utf8_lossy(&wanted.body).trim(), r#"["/shop/web"]"#);
+
+    let request = HttpRequest::get("/overview/addresses?stack=shop");
+    let lists = client.send_request(&api, &request).await.unwrap();
+    let routed = json!({"addresses": [{"address": "a.b", "url": "http://a.b/", "is_in_other_group": true}]});
+    let expected = json!({"/shop/db": {"addresses": []}, "/shop/stopped": routed, "/shop/web": routed});
+    assert_eq!(serde_json::from_slice::<serde_json::Value>(&lists.body).unwrap(), expected);
     marathon.stop().await.unwrap();
     std::fs::remove_dir_all(directory).unwrap();
 }

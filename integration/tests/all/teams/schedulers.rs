@@ -31,7 +31,7 @@ const MARATHON: &[(&str, &str)] = &[
     ("Problems", "/overview/problems"),
     ("Secrets", "/overview/secrets"),
     ("Stack", "/overview/stack?name={G}"),
-    ("Addresses", "/overview/addresses?id=/{G}/web"),
+    ("Addresses", "/overview/addresses?id=/{G}/web /overview/addresses?stack={G}"),
     ("Plugins", "/v2/plugins"),
     ("Apps", "/v2/apps?embed=apps.tasks&embed=apps.deployments"),
     ("App", "/v2/apps/{G}/web /v2/apps/{G}/web?dryRun=true /v2/apps/{G}/new"),

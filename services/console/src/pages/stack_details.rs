@@ -1,6 +1,6 @@
 //! The parts of a stack's page that the overviews of its apps and jobs lack: URLs, ports, releases, log and history.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::published::Published;
 use api::stored_logs::{LogQuery, StoredTask};
@@ -23,9 +23,6 @@ use crate::instance_names::InstanceNames;
 use crate::roles::Roles;
 use crate::session::PageRequest;
 use crate::user_servers::UserServers;
-
-/// Maximum number of apps whose addresses are requested at the same time.
-const MAX_PARALLEL: usize = 20;
 
 pub struct Details {
     pub ports: Vec<PortRow>,
@@ -59,19 +56,16 @@ pub struct UrlRow {
     pub url: String,
 }
 
-/// The URLs at which the ingress serves the apps with these ids.
-pub async fn urls(request: &PageRequest, apps: &[&str]) -> Result<Vec<UrlRow>, RequestError> {
-    let marathon = request.marathon()?;
+/// The URLs at which the ingress serves a stack's apps.
+pub async fn urls(request: &PageRequest, stack: &str) -> Result<Vec<UrlRow>, RequestError> {
+    let path = link("/overview/addresses", &[("stack", stack)]);
+    let lists: BTreeMap<String, AddressList> = request.marathon()?.get(&path).await?;
+
     let mut rows = Vec::new();
-    for batch in apps.chunks(MAX_PARALLEL) {
-        let paths: Vec<String> =
-            batch.iter().map(|app| link("/overview/addresses", &[("id", app)])).collect();
-        let requests: Vec<_> = paths.iter().map(|path| marathon.get::<WithJson<AddressList>>(path)).collect();
-        for (app, list) in batch.iter().zip(join_all(requests).await) {
-            for address in list?.typed.addresses {
-                if is_web_url(&address.url) && address.routed_to.is_empty() {
-                    rows.push(UrlRow { app: (*app).to_owned(), url: address.url });
-                }
+    for (app, list) in lists {
+        for address in list.addresses {
+            if is_web_url(&address.url) && address.routed_to.is_empty() {
+                rows.push(UrlRow { app: app.clone(), url: address.url });
             }
         }
     }

@@ -233,8 +233,7 @@ async fn read(request: &PageRequest, name: &str) -> Result<StackPage, RequestErr
         }
     }
 
-    let ids: Vec<&str> = apps.iter().map(|app| app.id.as_str()).collect();
-    match Box::pin(stack_details::urls(request, &ids)).await {
+    match Box::pin(stack_details::urls(request, name)).await {
         Ok(urls) => details.urls = urls,
         Err(why) => frame.add_missing("The URLs can't be shown", &why),
     }

@@ -26,4 +26,4 @@ pub(super) use deployments::steps_json;
 pub use events::light_event;
 pub use groups::GroupEmbed;
 pub use queue::Queue;
-pub use route_conflicts::mark_lost_addresses;
+pub use route_conflicts::Rivals;

@@ -40,42 +40,67 @@ fn ranks<'a>(id: &'a PathId, app: &AppState, spec: &SharedSpec) -> BTreeMap<Rout
     weights(spec).into_iter().map(rank).collect()
 }
 
-/// Marks those `addresses` of an app for which it gets no request.
-pub fn mark_lost_addresses(view: &View, id: &PathId, addresses: &mut Value) {
-    let winners = winners(view, id);
-    for entry in addresses.as_array_mut().into_iter().flatten() {
-        let address = entry["address"].as_str().unwrap_or_default().to_ascii_lowercase();
-        let matching = winners.iter().filter(|(place, _)| has_address(place, &address));
-        let apps: Vec<&PathId> = matching.map(|(_, winner)| winner.app.0).collect();
-        if !apps.contains(&id)
-            && let Some(rival) = apps.first()
-        {
-            entry["routed_to"] = json!(rival.as_str());
-        }
-    }
+/// The apps with instances that claim the places of some apps.
+pub struct Rivals<'a> {
+    view: &'a View,
+    /// Each with its deployment group.
+    by_place: BTreeMap<RouteAddress, Vec<(Rank<'a>, Option<&'a str>)>>,
 }
 
-/// For each place of an app, the one that gets its requests: the app itself, or a rival with instances.
-fn winners<'a>(view: &'a View, id: &'a PathId) -> BTreeMap<RouteAddress, Rank<'a>> {
-    let Some((app, goal)) = view.run_spec(id) else { return BTreeMap::new() };
-    let mut winners = ranks(id, app, &goal.spec);
-    if winners.is_empty() {
-        return winners;
-    }
-    let group = labels::deployment_group(&goal.spec.labels);
-    for (rival_id, rival) in view.apps.iter() {
-        let Some(goal) = &rival.record.desired else { continue };
-        let shares_routes = group.is_some() && labels::deployment_group(&goal.spec.labels) == group;
-        if shares_routes || view.counted_instances(rival_id).next().is_none() {
-            continue;
+impl<'a> Rivals<'a> {
+    /// Reads the routes of all apps once, and only if one of `specs` has a route.
+    pub fn new(view: &'a View, specs: &[&Spec]) -> Self {
+        let places = specs.iter().flat_map(|spec| weights(spec).into_keys());
+        let mut by_place: BTreeMap<_, Vec<_>> = places.map(|place| (place, Vec::new())).collect();
+        if by_place.is_empty() {
+            return Rivals { view, by_place };
         }
-        for (place, rank) in ranks(rival_id, rival, &goal.spec) {
-            if let Some(winner) = winners.get_mut(&place) {
-                *winner = rank.max(*winner);
+
+        for (id, app) in view.apps.iter() {
+            let Some(goal) = &app.record.desired else { continue };
+            if view.counted_instances(id).next().is_none() {
+                continue;
+            }
+
+            for (place, rank) in ranks(id, app, &goal.spec) {
+                if let Some(rivals) = by_place.get_mut(&place) {
+                    rivals.push((rank, labels::deployment_group(&goal.spec.labels)));
+                }
+            }
+        }
+        Rivals { view, by_place }
+    }
+
+    /// Marks those `addresses` of an app for which it gets no request.
+    pub fn mark_lost_addresses(&self, id: &'a PathId, addresses: &mut Value) {
+        let winners = self.winners(id);
+        for entry in addresses.as_array_mut().into_iter().flatten() {
+            let address = entry["address"].as_str().unwrap_or_default().to_ascii_lowercase();
+            let matching = winners.iter().filter(|(place, _)| has_address(place, &address));
+            let apps: Vec<&PathId> = matching.map(|(_, winner)| winner.app.0).collect();
+            if !apps.contains(&id)
+                && let Some(rival) = apps.first()
+            {
+                entry["routed_to"] = json!(rival.as_str());
             }
         }
     }
-    winners
+
+    /// For each place of an app, the one that gets its requests: the app itself, or a rival outside its deployment group.
+    fn winners(&self, id: &'a PathId) -> BTreeMap<RouteAddress, Rank<'a>> {
+        let Some((app, goal)) = self.view.run_spec(id) else { return BTreeMap::new() };
+        let group = labels::deployment_group(&goal.spec.labels);
+
+        let mut winners = ranks(id, app, &goal.spec);
+        for (place, winner) in &mut winners {
+            for &(rank, rival_group) in self.by_place.get(place).into_iter().flatten() {
+                if group.is_none() || rival_group != group {
+                    *winner = rank.max(*winner);
+                }
+            }
+        }
+        winners
+    }
 }
 
 /// The weight with which an app claims each host and path at the gateway.

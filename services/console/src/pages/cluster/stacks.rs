@@ -12,8 +12,7 @@ use crate::session::PageRequest;
 
 /// Maximum number of listed stacks. Those with a problem come first.
 const MAX_STACKS: usize = 8;
-/// Maximum numbers of a stack's apps that are asked for URLs, and of its listed URLs.
-const MAX_APPS: &str = "12";
+/// Maximum number of a stack's listed URLs.
 const MAX_URLS: usize = 3;
 
 pub(super) struct StackRow {
@@ -65,8 +64,6 @@ pub(super) async fn read(
 }
 
 async fn row(request: &PageRequest, name: String, status: Status) -> Result<StackRow, RequestError> {
-    let apps = app_state::read(request, &[("stack", &name), ("limit", MAX_APPS)]).await?;
-    let ids: Vec<&str> = apps.apps.iter().map(|app| app.id.as_str()).collect();
-    let found = Box::pin(stack_details::urls(request, &ids)).await?;
+    let found = Box::pin(stack_details::urls(request, &name)).await?;
     Ok(StackRow { name, status, urls: found.into_iter().take(MAX_URLS).map(|row| row.url).collect() })
 }
