@@ -8,9 +8,10 @@ use anyhow::{Context, Result, bail};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Endpoint;
+use tonic::transport::{Channel, Endpoint};
 use wire::link::agent_link_client::AgentLinkClient;
-use wire::link::{FromAgent, Pong, Status, from_agent, from_master};
+use wire::link::agent_tunnel_client::AgentTunnelClient;
+use wire::link::{FromAgent, Piece, Pong, Status, from_agent, from_master};
 use wire::v1::task_status::Source;
 use wire::v1::{AgentId, Task, TaskId, TaskState, TaskStatus};
 
@@ -87,7 +88,7 @@ async fn agent(
     let (sender, outgoing) = mpsc::channel(64);
     sender.send(FromAgent { body: Some(first) }).await?;
     let mut incoming =
-        AgentLinkClient::new(channel).attach(ReceiverStream::new(outgoing)).await?.into_inner();
+        AgentLinkClient::new(channel.clone()).attach(ReceiverStream::new(outgoing)).await?.into_inner();
 
     let mut statuses = Statuses { number, agent: AgentId::default(), last_update: 0 };
     let mut tasks = BTreeSet::new();
@@ -116,10 +117,28 @@ async fn agent(
                 let task = TaskId { value: kill.task_id };
                 statuses.next((kill.framework_id, task, kill.launch_id), TaskState::TaskKilled).into()
             }
+            Some(from_master::Body::OpenTunnel(request)) => {
+                tokio::spawn(serve_tunnel(channel.clone(), Piece { data: request.token }));
+                continue;
+            }
             Some(from_master::Body::Refused(refused)) => bail!("refused: {}", refused.message),
             _ => continue,
         };
         sender.send(FromAgent { body: Some(answer) }).await?;
+    }
+    Ok(())
+}
+
+/// Answers each request that there is no such file. The requests are short, so each is one piece.
+async fn serve_tunnel(channel: Channel, token: Piece) -> Result<()> {
+    const RESPONSE: &[u8] = b"HTTP/1.1 404 Not Found\r\ncontent-length: 7\r\n\r\nno file";
+
+    let (pieces, outgoing) = mpsc::channel(1);
+    pieces.send(token).await?;
+    let mut requests =
+        AgentTunnelClient::new(channel).open(ReceiverStream::new(outgoing)).await?.into_inner();
+    while requests.message().await?.is_some() {
+        pieces.send(Piece { data: RESPONSE.into() }).await?;
     }
     Ok(())
 }
