@@ -30,7 +30,11 @@ pub(super) async fn report(
     let mut master = None;
     let mut pause = REPORT_INTERVAL;
     for number in 0.. {
-        sleep(REPORT_INTERVAL).await;
+        // A rollback asks the master whether a service fails, right after `tepui status` has said so.
+        tokio::select! {
+            () = sleep(REPORT_INTERVAL) => {}
+            () = outcomes.wait_for_failure() => {}
+        }
         let report = TrafficReport { gateway, number, apps: baseline.advance(outcomes.totals()) };
 
         // While ZooKeeper is unreachable, keep using the last known leader.

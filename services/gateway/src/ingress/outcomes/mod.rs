@@ -22,6 +22,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 
 use locking::lock;
+use tokio::sync::Notify;
 
 use super::routes::Workload;
 
@@ -40,7 +41,11 @@ const MAX_NAME: usize = 200;
 
 /// The counters of all apps with an HTTP route, by their names in the metrics. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Outcomes(Arc<Mutex<BTreeMap<String, Weak<AppCounters>>>>);
+pub(crate) struct Outcomes {
+    apps: Arc<Mutex<BTreeMap<String, Weak<AppCounters>>>>,
+    /// Signals that an app has begun to fail.
+    new_failure: Arc<Notify>,
+}
 
 /// The requests of an app since this gateway first routed it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,13 +78,18 @@ impl Outcomes {
                 has_several_victims: counters.has_several_victims.load(std::sync::atomic::Ordering::Relaxed),
             })
         };
-        lock(&self.0).iter().filter_map(totals).collect()
+        lock(&self.apps).iter().filter_map(totals).collect()
+    }
+
+    /// Waits until an app has begun to fail since the previous wait.
+    pub(crate) async fn wait_for_failure(&self) {
+        self.new_failure.notified().await;
     }
 
     /// The counters for a route of this app. Beyond [`MAX_APPS`], they are not reported.
     pub(super) fn counters(&self, workload: &Workload) -> Arc<AppCounters> {
         let name = app_name(workload);
-        let mut apps = lock(&self.0);
+        let mut apps = lock(&self.apps);
         if let Some(counters) = apps.get(&name).and_then(Weak::upgrade) {
             return counters;
         }
@@ -91,12 +101,12 @@ impl Outcomes {
     }
 
     fn find(&self, name: &str) -> Option<Arc<AppCounters>> {
-        lock(&self.0).get(name)?.upgrade()
+        lock(&self.apps).get(name)?.upgrade()
     }
 
     /// Removes the apps whose last route is gone.
     pub(super) fn remove_expired(&self) {
-        lock(&self.0).retain(|_, counters| counters.strong_count() > 0);
+        lock(&self.apps).retain(|_, counters| counters.strong_count() > 0);
     }
 }
 

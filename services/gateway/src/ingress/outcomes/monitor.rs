@@ -91,12 +91,16 @@ impl Monitor {
                 Some(cause) => Some(failing_requests(app.workload, cause)),
                 None => has_mostly_errors.then(|| answers_with_errors(app.workload)),
             };
+            let was_failing = counters.failing().is_some();
             counters.set_failing(problem.as_ref().map(|problem| problem.cause.clone()).or(unreachable));
             if problem.is_none() && responses.others > responses.errors.count {
                 state.victims = Errors::default();
             }
             let has_several_victims = state.victims.count > 0 && state.victims.client.is_none();
             counters.has_several_victims.store(has_several_victims, Ordering::Relaxed);
+            if problem.is_some() && !was_failing {
+                self.outcomes.new_failure.notify_one();
+            }
             problems.extend(problem);
 
             if lines < MAX_LINES && state.log_failures(now, &name, &counters) {

@@ -171,10 +171,17 @@ async fn an_apps_own_errors_are_a_problem() {
         post(&cluster, "shop.example", "/error").await;
     }
 
+    let outcomes = &cluster.ingress.metrics.outcomes;
+    let is_report_due = || futures_util::FutureExt::now_or_never(outcomes.wait_for_failure()).is_some();
+    assert!(!is_report_due());
     let problems = monitor.check(Instant::now(), &table, &|_| false);
     let [problem] = problems.as_slice() else { panic!("{problems:?}") };
     assert_eq!(problem.kind, ProblemKind::RequestsFailing);
     assert!(problem.cause.ends_with("5xx"), "{problem}");
+    assert!(is_report_due());
+
+    monitor.check(Instant::now(), &table, &|_| false);
+    assert!(!is_report_due());
     assert_eq!(cluster.ingress.metrics.outcomes.totals()[0].failing.as_ref(), Some(&problem.cause));
 }
 
