@@ -32,8 +32,9 @@ model::flags! {
         /// Additional host names and addresses for this server's certificate, separated by commas, such as the name
         /// of a load balancer.
         tls_names: Option<String>,
-        /// production (log rotation, image garbage collection, the disk guard, waiting requests, rate limits) or legacy
-        /// (none of them). The cluster stores it; other hosts apply it at their next start. New clusters: production.
+        /// production (log rotation, image garbage collection, the disk guard, waiting requests, stand-ins, rate limits,
+        /// host access for admins) or legacy (none of them). The cluster stores it; other hosts apply it at their next start.
+        /// New clusters: production.
         defaults: Option<String>,
         ports: PortFlags,
         ensemble: EnsembleFlags,
