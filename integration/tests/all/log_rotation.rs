@@ -168,3 +168,28 @@ fn run_prints_all_output_or_reports_the_gap() {
     assert!(overtaken.stderr.contains(&missing) && overtaken.stderr.contains(remedy), "{}", overtaken.stderr);
     assert!(run_stalled("complete", "A=1").expect(0).stdout == all);
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_follower_that_rotation_has_overtaken_names_the_gap_and_goes_on() {
+    needs!();
+    let cluster = rotating_cluster();
+    let mut scheduler = cluster.scheduler();
+    let [flood, last] = ["flood", "last"].map(|name| gate(&cluster, name));
+    let script = format!("echo 0; {flood}; seq 200000; {last}; echo last; exec sleep 1000");
+    scheduler.start(|offer| task("counter", offer, shell(&script)));
+    scheduler.wait_for("counter", "TASK_RUNNING");
+    let follower = cluster.cli(&["logs", "-f", "counter"]);
+    eventually("the first line is printed", || (follower.stdout() == "0\n").then_some(()));
+
+    follower.signal(Signal::STOP);
+    release(&cluster, "flood");
+    let stdout = cluster.sandbox(scheduler.id(), "counter").join("stdout");
+    eventually("all is written", || fs::read_to_string(&stdout).ok()?.ends_with("\n200000\n").then_some(()));
+    follower.signal(Signal::CONT);
+    eventually("the follower catches up", || follower.stdout().ends_with("\n200000\n").then_some(()));
+    assert!(follower.stderr().contains("log rotation has removed"), "{}", follower.stderr());
+
+    release(&cluster, "last");
+    eventually("it goes on", || follower.stdout().ends_with("\n199999\n200000\nlast\n").then_some(()));
+}

@@ -10,6 +10,7 @@ mod image_sharing;
 mod invited_viewer;
 mod live_console;
 mod many_tasks;
+mod mounted_files;
 mod neighbours;
 mod network_separation;
 mod ordinary_month;
