@@ -64,7 +64,7 @@ pub(super) fn check_console(site: &Site, server: &FreshHost) {
         ("app", &["request 6000", "web@sha256:", "traefik.http"]),
         ("Tokens-vera", &["vera within /shop", "dora", &address, "current"]),
         ("team-shop", &["dora", "vera view /shop"]),
-        ("stack", &["://store.example", "Releases", "2 deployed last"]),
+        ("stack", &["://store.example", "Releases", "2 deployed now"]),
         ("app", &[user.run("tepui compose -p shop ps --format=json web | jq -r .Name").as_str()]),
         ("secrets-result", &["/shop/typed"]),
         ("team-bank", &["There is no such team"]),

@@ -68,11 +68,18 @@ pub struct Cluster {
     pub target: FreshHost,
     pub site: Site,
     backend: Backend,
+    has_real_disks: bool,
     started: Instant,
 }
 
 impl Cluster {
     pub fn start(backend: Backend) -> Cluster {
+        // The long form of the databases' test needs a real disk: on tmpfs, no file counts as unchanged.
+        Cluster::start_with(backend, testkit::is_soak() && matches!(backend, Backend::S3))
+    }
+
+    /// Only real disks outlast a reboot.
+    pub fn start_with(backend: Backend, has_real_disks: bool) -> Cluster {
         needs!("restic");
         let started = Instant::now();
         let site = Site::new();
@@ -80,7 +87,7 @@ impl Cluster {
         let printed = start_first_server(&mut server, &format!("{RECORD_PID} tepui server"));
         site.user.run(&printed.login);
         let target = site.host(TARGET_HOST);
-        let mut cluster = Cluster { agents: Vec::new(), server, target, site, backend, started };
+        let mut cluster = Cluster { agents: Vec::new(), server, target, site, backend, has_real_disks, started };
         cluster.add_agent();
         cluster.add_agent();
         cluster.start_target();
@@ -102,8 +109,7 @@ impl Cluster {
         );
         fs::write(host.path("wrapper"), wrapper).or_fail("the wrapper");
         host.run(INSTALL_WRAPPERS);
-        // The long form of the databases' test needs a real disk: on tmpfs, no file counts as unchanged.
-        if !(testkit::is_soak() && matches!(self.backend, Backend::S3)) {
+        if !self.has_real_disks {
             host.run(MOUNT_DISK);
         }
         self.agents.push(Some(host));

@@ -17,8 +17,7 @@ const RESTORE: &str = "tepui compose restore latest --yes --force_unlock";
 const UNDO: &str = "tepui compose restore --undo --yes --force_unlock";
 
 /// Deploys version 1 with its uploads on this agent, backs it up, and deploys a version 2 whose migration deletes all rows.
-fn break_shop(uploads_agent: &str) -> Cluster {
-    let cluster = Cluster::start(Backend::Rest);
+fn break_shop(cluster: Cluster, uploads_agent: &str) -> Cluster {
     postgres::image().write(&cluster.site.user.path("postgres"));
     let image = format!("oci:{}", cluster.site.user.path("postgres").display());
     let on = |agent: &str| json!({"placement": {"constraints": [format!("node.hostname == {agent}")]}});
@@ -99,7 +98,7 @@ fn kill_after(cluster: &Cluster, line: &str, text: &str) {
 #[test]
 #[ignore = "needs root"]
 fn a_stack_on_one_host_returns_to_its_backup_and_back() {
-    let cluster = break_shop("a0");
+    let cluster = break_shop(Cluster::start(Backend::Rest), "a0");
     let preview = cluster.run("tepui compose restore latest --dry_run");
     assert!(preview.contains("release 1") && !preview.contains("apart"), "{preview}");
 
@@ -109,7 +108,7 @@ fn a_stack_on_one_host_returns_to_its_backup_and_back() {
 #[test]
 #[ignore = "needs root"]
 fn a_stack_on_two_hosts_does_so_through_interruptions() {
-    let mut cluster = break_shop("a1");
+    let mut cluster = break_shop(Cluster::start(Backend::Rest), "a1");
     assert!(cluster.run("tepui compose restore latest --dry_run").contains("apart"));
 
     // An agent restarts during the download, and the services go on.
@@ -150,7 +149,7 @@ fn a_stack_on_two_hosts_does_so_through_interruptions() {
 #[test]
 #[ignore = "needs root"]
 fn a_stack_does_so_through_a_power_cut_at_each_step() {
-    let mut cluster = break_shop("a1");
+    let mut cluster = break_shop(Cluster::start_with(Backend::Rest, true), "a1");
     let mut kept = [BTreeSet::new(), assert_runs(&cluster, "2")];
     // The services stop, the volumes are switched, and the services start. `None` is the server.
     let cuts = [
