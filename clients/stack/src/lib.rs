@@ -18,6 +18,7 @@ pub mod registry;
 pub mod rollout;
 pub mod volumes;
 
+use futures_util::stream::{self, Stream, StreamExt as _};
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -29,6 +30,13 @@ use crate::registry::Registry;
 
 /// Maximum number of requests in parallel.
 pub const MAX_PARALLEL: usize = 32;
+
+/// Runs requests side by side, so that a distant client doesn't pay a round trip for each. The results keep their order.
+pub fn side_by_side<F: Future>(
+    requests: impl IntoIterator<Item = F>,
+) -> impl Stream<Item = F::Output> + Unpin {
+    stream::iter(Vec::from_iter(requests.into_iter().map(Box::pin))).buffered(MAX_PARALLEL)
+}
 
 /// Ends the error of a timeout.
 pub const RESUME_HINT: &str = "; run the command again to resume";

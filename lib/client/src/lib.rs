@@ -48,7 +48,7 @@ pub use self::master::{Master, Masters};
 pub use self::mesos::*;
 pub use self::placement::describe_holds;
 pub use self::reads::{Optional, decoration, send_with_retry};
-pub use self::sandbox::{CHUNK, Sandbox};
+pub use self::sandbox::{CHUNK, FileChunk, Sandbox};
 pub use self::scheduler::{
     Info as SchedulerInfo, Registration, Rejected, SchedulerClient, SchedulerLocator, VersionHistory,
 };

@@ -12,6 +12,7 @@ use compose::Options;
 use futures_util::future::join_all;
 use model::overview::STOP_TIMEOUT_PARAMETER;
 use stack::read::outages::Unconfirmed;
+use stack::rollout::stopping::begin_stops;
 use stack::rollout::watch;
 use stack::{Clients, MAX_PARALLEL};
 
@@ -67,11 +68,8 @@ pub(super) async fn stop(
 
     // Scaling comes first: Marathon would replace a replica that it finds dead.
     let mut stopping = Vec::new();
-    for app in services::tiers(&services.apps).into_iter().rev().flatten() {
-        if let Some(change) = services::user_stop(app) {
-            services::put(&clients.marathon, app, &change, &stop_query(signal)).await?;
-            stopping.push(app.id.as_str());
-        }
+    for tier in services::tiers(&services.apps).into_iter().rev() {
+        stopping.extend(begin_stops(&clients.marathon, &tier, &stop_query(signal)).await?);
     }
 
     // This also reaches the runs of jobs, and the replicas that are draining or were already stopping.

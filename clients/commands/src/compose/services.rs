@@ -20,7 +20,7 @@ use stack::read::feed::Feed;
 use stack::read::outages;
 use stack::rollout::record::Lease;
 use stack::rollout::restart::RestartRelease;
-pub(super) use stack::rollout::stopping::{QUERY, fail_with, job_name, put, stop_jobs, tiers, user_stop};
+pub(super) use stack::rollout::stopping::{QUERY, fail_with, job_name, put, stop_jobs, tiers};
 use stack::rollout::stopping::{Workloads, change_schedules, stop};
 use tokio::time::{Instant, timeout_at};
 

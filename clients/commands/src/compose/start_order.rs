@@ -12,9 +12,9 @@ use client::{Accepted, App, Marathon, WithJson, app_path};
 use command_line::print::{self, visible};
 use compose::stack::{Condition, Need};
 use compose::translate::ids;
+use futures_util::StreamExt as _;
 use http::Method;
 use serde_json::Value;
-use stack::Clients;
 use stack::logic::health::target::{Target, Wait};
 use stack::logic::order::graph::mark_optional;
 use stack::logic::order::{Service, Work};
@@ -22,6 +22,7 @@ use stack::rollout::conductor::{Conductor, Performer, Started, Task, join_errors
 use stack::rollout::create::CREATED_LABEL;
 use stack::rollout::jobs::OneShot;
 use stack::rollout::watch::Watch;
+use stack::{Clients, side_by_side};
 
 use super::project::Scope;
 use super::services::{QUERY, Services, UNGATED_QUERY, job_name, put, tiers};
@@ -229,21 +230,28 @@ struct Launcher<'a> {
 
 impl Launcher<'_> {
     async fn launch(&self, apps: Vec<String>) -> anyhow::Result<Started> {
-        let mut started = Started::new();
-        for id in apps {
-            let mut version = None;
-            if let Some((launch, app)) = self.starts.launches.get(id.as_str()).zip(self.starts.app(&id)) {
-                let query = if has_absent_guest(self.all_apps, &id) { UNGATED_QUERY } else { QUERY };
-                let accepted = launch.send(&self.clients.marathon, app, query).await.inspect_err(|_| {
-                    for (id, _) in started.iter().filter(|(_, version)| version.is_some()) {
-                        print::note(format_args!("{}: is being started nevertheless", visible(id)));
-                    }
-                })?;
-                version = accepted.map(|accepted| accepted.version);
+        let send = async |id: &String| {
+            let Some((launch, app)) = self.starts.launches.get(id.as_str()).zip(self.starts.app(id)) else {
+                return Ok(None);
+            };
+            let query = if has_absent_guest(self.all_apps, id) { UNGATED_QUERY } else { QUERY };
+            launch.send(&self.clients.marathon, app, query).await
+        };
+        let results: Vec<_> = side_by_side(apps.iter().map(&send)).collect().await;
+
+        let (mut started, mut errors) = (Started::new(), Vec::new());
+        for (id, result) in apps.into_iter().zip(results) {
+            match result {
+                Ok(accepted) => drop(started.insert(id, accepted.map(|accepted| accepted.version))),
+                Err(error) => errors.push(error),
             }
-            started.insert(id, version);
         }
-        Ok(started)
+
+        let Some(error) = errors.into_iter().next() else { return Ok(started) };
+        for (id, _) in started.iter().filter(|(_, version)| version.is_some()) {
+            print::note(format_args!("{}: is being started nevertheless", visible(id)));
+        }
+        Err(error)
     }
 
     async fn run_job(&self, name: String) -> anyhow::Result<()> {

@@ -81,7 +81,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let logs = TaskLogs::new(registration, options);
         let is_over = !follows || !is_running;
         let (end, ended) = watch::channel(is_over);
-        let copy = logs.print(location.clone(), None, ended);
+        let copy = logs.print(location.clone(), None, ended, crate::logs::Turn::default());
         if is_over {
             return copy.await;
         }

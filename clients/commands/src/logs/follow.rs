@@ -6,10 +6,12 @@ use std::time::Duration;
 use anyhow::ensure;
 use background::JoinSet;
 use client::Outage;
+use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
-use tokio::sync::watch;
+use stack::side_by_side;
+use tokio::sync::{oneshot, watch};
 
-use super::report;
+use super::{Turn, report};
 
 /// Interval for finding the tasks that have started or stopped.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -19,30 +21,38 @@ pub struct Source {
     id: String,
     runs: bool,
     ended: watch::Sender<bool>,
+    /// Its output is held back until this is dropped.
+    hold: oneshot::Sender<()>,
     copy: BoxFuture<'static, anyhow::Result<()>>,
 }
 
 impl Source {
     /// `copy` prints the task's output until its channel says that the task has stopped.
-    pub fn new<F>(id: String, runs: bool, copy: impl FnOnce(watch::Receiver<bool>) -> F) -> Source
+    pub fn new<F>(id: String, runs: bool, copy: impl FnOnce(watch::Receiver<bool>, Turn) -> F) -> Source
     where
         F: Future<Output = anyhow::Result<()>> + Send + 'static,
     {
         let (ended, receiver) = watch::channel(!runs);
-        Source { id, runs, ended, copy: Box::pin(copy(receiver)) }
+        let (hold, turn) = Turn::later();
+        Source { id, runs, ended, hold, copy: Box::pin(copy(receiver, turn)) }
     }
 
-    async fn print_existing(self) -> anyhow::Result<()> {
+    /// The copy of the existing output, and what holds it back.
+    fn existing(self) -> (impl Future<Output = anyhow::Result<()>>, oneshot::Sender<()>) {
         self.ended.send_replace(true);
-        self.copy.await
+        (self.copy, self.hold)
     }
 }
 
-/// Prints the existing output of each task, and counts those whose output can't be read.
+/// Prints the existing output of each task, and counts those whose output can't be read. The next tasks are read ahead.
 pub async fn print_each(sources: Vec<Source>) -> anyhow::Result<usize> {
+    let (copies, holds): (Vec<_>, Vec<_>) = sources.into_iter().map(Source::existing).unzip();
+    let mut results = side_by_side(copies);
+
     let mut unreadable_count = 0;
-    for source in sources {
-        let copied = source.print_existing().await;
+    for hold in holds {
+        drop(hold);
+        let Some(copied) = results.next().await else { break };
         unreadable_count += usize::from(copied.is_err());
         report(copied)?;
     }
@@ -53,7 +63,9 @@ pub async fn print_each(sources: Vec<Source>) -> anyhow::Result<usize> {
 pub async fn print_all(mut sources: Vec<Source>, noun: &str) -> anyhow::Result<()> {
     let count = sources.len();
     if count == 1 {
-        return sources.remove(0).print_existing().await;
+        let (copy, hold) = sources.remove(0).existing();
+        drop(hold);
+        return copy.await;
     }
 
     let unreadable_count = print_each(sources).await?;

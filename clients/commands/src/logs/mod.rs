@@ -4,6 +4,7 @@ pub mod follow;
 mod lines;
 mod merge;
 mod printer;
+mod read_ahead;
 mod search;
 pub mod stored;
 mod writer;
@@ -24,6 +25,7 @@ use tokio::sync::watch;
 use super::run::output::{AccessLost, copy_to_end};
 use printer::LogPrinter;
 use stored::Progress;
+pub use writer::Turn;
 use writer::Writer;
 
 model::flags! {
@@ -237,6 +239,7 @@ impl LogOptions {
         sandbox: Sandbox,
         label: Option<String>,
         ended: watch::Receiver<bool>,
+        turn: Turn,
     ) -> anyhow::Result<()> {
         let options = match self.printed.get(task_id) {
             Some(Progress::Complete) => return Ok(()),
@@ -245,7 +248,8 @@ impl LogOptions {
         };
         let has_ended = *ended.borrow();
         let printer =
-            Box::pin(LogPrinter::start(&options, sandbox, Writer::new(&options, label), has_ended)).await?;
+            Box::pin(LogPrinter::start(&options, sandbox, Writer::new(&options, label, turn), has_ended))
+                .await?;
         // With a pattern, `start` has already printed the existing matches.
         if self.pattern.is_some() && !self.follows {
             return Ok(());

@@ -7,6 +7,7 @@ use client::{CHUNK, Sandbox};
 use model::log_search::{MAX_SCANNED, SMALL_SCAN};
 
 use super::merge::{FILES, FileBuffer, Mark, Merge};
+use super::read_ahead::ReadAhead;
 use super::search::OutputSearch;
 use super::writer::Writer;
 use super::{LogOptions, has_passed};
@@ -18,6 +19,7 @@ const MARK_PRECISION: i64 = 1000;
 /// Prints the output of one task.
 pub struct LogPrinter {
     sandbox: Sandbox,
+    ahead: [ReadAhead; 2],
     merge: Merge,
     /// Reads the times of the output. None if they aren't needed.
     times: Option<TimesReader>,
@@ -76,6 +78,7 @@ impl LogPrinter {
 
         let mut printer = LogPrinter {
             sandbox,
+            ahead: Default::default(),
             merge: Merge::default(),
             times: reads_times.then(TimesReader::default),
             sizes: [0; 2],
@@ -359,7 +362,8 @@ impl OutputCopy for LogPrinter {
                 continue;
             };
 
-            let mut chunk = self.sandbox.read(FILES[file], buffer.offset).await?;
+            let known = buffer.offset..self.sizes[file].min(self.ends[file]);
+            let mut chunk = self.ahead[file].read(&self.sandbox, FILES[file], known).await?;
             chunk.data.truncate(usize::try_from(wanted_bytes).unwrap_or(usize::MAX));
             if chunk.removed > 0 {
                 buffer.offset += chunk.removed;
@@ -403,7 +407,7 @@ impl OutputCopy for LogPrinter {
                 self.writer.add(part).await?;
             }
         }
-        self.writer.flush().await
+        self.writer.flush_in_turn().await
     }
 
     async fn finish(&mut self) -> anyhow::Result<()> {

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, anyhow};
 use command_line::print;
 use model::time::format_millis;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use super::LogOptions;
 use super::lines::{LabelledLines, Line};
@@ -27,6 +27,29 @@ pub struct Entry {
     pub is_current: bool,
 }
 
+/// When a task's output may be printed: by default, at once.
+#[derive(Default)]
+pub struct Turn(Option<oneshot::Receiver<()>>);
+
+impl Turn {
+    /// A turn that comes when the sender is dropped.
+    pub(super) fn later() -> (oneshot::Sender<()>, Turn) {
+        let (hold, turn) = oneshot::channel();
+        (hold, Turn(Some(turn)))
+    }
+
+    fn has_come(&mut self) -> bool {
+        self.0.take_if(|turn| turn.try_recv() != Err(oneshot::error::TryRecvError::Empty));
+        self.0.is_none()
+    }
+
+    async fn wait(&mut self) {
+        if let Some(turn) = self.0.take() {
+            let _ = turn.await;
+        }
+    }
+}
+
 /// Standard output and standard error, with a buffer.
 #[derive(Default)]
 pub struct Terminal {
@@ -34,6 +57,7 @@ pub struct Terminal {
     /// Whether the buffer is for standard error.
     is_error: bool,
     has_output: bool,
+    turn: Turn,
 }
 
 impl Terminal {
@@ -59,6 +83,8 @@ impl Terminal {
         if data.is_empty() {
             return Ok(());
         }
+
+        self.turn.wait().await;
         print::output(data, self.is_error).await.context(WRITE_ERROR)
     }
 }
@@ -89,7 +115,7 @@ pub struct Writer {
 
 impl Writer {
     /// A writer to the terminal.
-    pub fn new(options: &LogOptions, label: Option<String>) -> Writer {
+    pub fn new(options: &LogOptions, label: Option<String>, turn: Turn) -> Writer {
         Writer {
             is_verbatim: label.is_none() && !options.has_times && options.pattern.is_none(),
             label,
@@ -100,13 +126,20 @@ impl Writer {
             skips: [false; 2],
             lines: [0, 1].map(|_| LabelledLines::matching(options.pattern.clone(), options.context)),
             last_millis: [None; 2],
-            sink: Sink::Terminal(Terminal { has_output: options.resume.is_some(), ..Terminal::default() }),
+            sink: Sink::Terminal(Terminal {
+                has_output: options.resume.is_some(),
+                turn,
+                ..Terminal::default()
+            }),
         }
     }
 
     /// A writer that sends whole lines to the merge of several tasks' output.
     pub fn merged(options: &LogOptions, label: String, sender: mpsc::Sender<Vec<Entry>>) -> Writer {
-        Writer { sink: Sink::Merge { sender, batch: Vec::new() }, ..Writer::new(options, Some(label)) }
+        Writer {
+            sink: Sink::Merge { sender, batch: Vec::new() },
+            ..Writer::new(options, Some(label), Turn::default())
+        }
     }
 
     pub fn is_merged(&self) -> bool {
@@ -184,6 +217,16 @@ impl Writer {
             Sink::Merge { batch, .. } => batch.push(entry),
         }
         Ok(())
+    }
+
+    /// Before its turn, the output stays in the buffer, so that reading goes on.
+    pub async fn flush_in_turn(&mut self) -> anyhow::Result<()> {
+        if let Sink::Terminal(terminal) = &mut self.sink
+            && !terminal.turn.has_come()
+        {
+            return Ok(());
+        }
+        self.flush().await
     }
 
     pub async fn flush(&mut self) -> anyhow::Result<()> {

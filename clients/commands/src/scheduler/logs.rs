@@ -4,8 +4,8 @@ use client::{Registration, Sandbox};
 use stack::logic::health::tasks::TaskLocation;
 use tokio::sync::watch;
 
-use crate::logs::LogOptions;
 use crate::logs::follow::Source;
+use crate::logs::{LogOptions, Turn};
 
 #[derive(Clone, Debug)]
 pub struct TaskLogs {
@@ -30,7 +30,9 @@ impl TaskLogs {
     }
 
     pub fn source(&self, location: TaskLocation, runs: bool, label: Option<String>) -> Source {
-        Source::new(location.task.clone(), runs, |ended| self.clone().print(location, label, ended))
+        Source::new(location.task.clone(), runs, |ended, turn| {
+            self.clone().print(location, label, ended, turn)
+        })
     }
 
     /// Prints the output of a task until the task has terminated. `label` is written before each line.
@@ -39,10 +41,11 @@ impl TaskLogs {
         location: TaskLocation,
         label: Option<String>,
         ended: watch::Receiver<bool>,
+        turn: Turn,
     ) -> anyhow::Result<()> {
         let Registration { master, framework } = &self.registration;
         let agent = master.agent_with_sandbox(&location.agent, &location.host).await?;
         let sandbox = Sandbox::of_task(agent, framework, &location.executor, &location.task);
-        self.options.print(&location.task, sandbox, label, ended).await
+        self.options.print(&location.task, sandbox, label, ended, turn).await
     }
 }

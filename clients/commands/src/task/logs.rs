@@ -164,10 +164,10 @@ pub(crate) fn source(
 ) -> Source {
     let (master, Task { id, executor_id, framework_id, slave_id, .. }) = (master.clone(), task.clone());
     // A task's id is unique only in its framework.
-    Source::new(format!("{framework_id}/{id}"), runs, |ended| async move {
+    Source::new(format!("{framework_id}/{id}"), runs, |ended, turn| async move {
         let executor = if executor_id.is_empty() { &id } else { &executor_id };
         let sandbox = Sandbox::of_task(master.agent(&slave_id).await?, &framework_id, executor, &id);
-        options.print(&id, sandbox, label, ended).await
+        options.print(&id, sandbox, label, ended, turn).await
     })
 }
 

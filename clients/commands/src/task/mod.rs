@@ -80,8 +80,7 @@ pub async fn pick_running(master: &Master, target: &str) -> anyhow::Result<Runni
     }
 
     let (task, is_choice) = pick(&tasks, target.text(&tasks))?;
-    let agent = agent_of_active(master, task).await?;
-    let running = RunningTask::new(task.clone(), task.container_id().map(str::to_owned), agent)?;
+    let running = RunningTask::of(master, task).await?;
     if is_choice {
         print::note(format_args!("tepui: using {}", print::visible(&running.name())));
     }
@@ -113,6 +112,12 @@ async fn agent_of_active(master: &Master, task: &Task) -> anyhow::Result<AgentCl
 }
 
 impl RunningTask {
+    /// Fails if the task has terminated or has no container yet.
+    pub(crate) async fn of(master: &Master, task: &Task) -> anyhow::Result<RunningTask> {
+        let agent = agent_of_active(master, task).await?;
+        RunningTask::new(task.clone(), task.container_id().map(str::to_owned), agent)
+    }
+
     fn new(description: Task, container: Option<String>, agent: AgentClient) -> anyhow::Result<RunningTask> {
         let id = description.id.clone();
         let value = container.ok_or_else(|| anyhow!("task {id} has no container yet"))?;

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::ensure;
 use client::App;
 use client::text::visible;
+use futures_util::StreamExt as _;
 use tokio::time::Instant;
 
 use super::selected;
-use crate::Clients;
 use crate::logic::health::requests::{Requests, Trigger};
 use crate::logic::health::status;
 use crate::logic::health::target::Wait;
@@ -20,6 +20,7 @@ use crate::read::evidence::{closed_routes, watch_requests};
 use crate::read::failed_output;
 use crate::read::feed::Feed;
 use crate::read::reachability::{PORT_WAIT, Reachability};
+use crate::{Clients, side_by_side};
 
 /// The ids whose 5xx after the rollout would be the plan's fault, since their requests don't fail now. That
 /// includes unchanged apps: a proxy fails with the service behind it.
@@ -101,15 +102,19 @@ impl Checks<'_> {
     async fn collect(&self, apps: &[App], is_thorough: bool) -> Vec<Evidence> {
         let deadline = if is_thorough { Instant::now() + PORT_WAIT } else { Instant::now() };
         let mut collected = Vec::new();
-        for app in apps {
-            let mut evidence = Evidence::new(app);
-            if self.started.contains_key(&app.id) {
-                evidence.closed_routes = Box::pin(self.report(app, deadline)).await;
-            } else if app.instances == 0 {
+        let mut probes =
+            side_by_side(apps.iter().map(|app| async move { (app, self.probe(app, deadline).await) }));
+        while let Some((app, (lines, closed_routes))) = probes.next().await {
+            if app.instances == 0 && !self.started.contains_key(&app.id) {
                 progress::note(format_args!("{}: stays scaled to 0", app.id));
-            } else {
-                evidence.closed_routes = closed_routes(self.clients, app).await;
             }
+            for line in lines {
+                // A closed pipe must not stop the command.
+                progress::result(format_args!("{}: {}", app.id, visible(&line)));
+            }
+
+            let mut evidence = Evidence::new(app);
+            evidence.closed_routes = closed_routes;
             collected.push(evidence);
         }
 
@@ -144,9 +149,15 @@ impl Checks<'_> {
             || (self.is_replaced(app) && matches!(requests, Requests::Failing { is_down: true, .. }))
     }
 
-    /// Prints the state and the addresses of an app, after waiting until `deadline` for its ports to open. Returns the
-    /// routes that are still closed.
-    async fn report(&self, app: &App, deadline: Instant) -> Result<Vec<String>, String> {
+    /// The lines with the state and the addresses of a started app, after waiting until `deadline` for its ports to open,
+    /// and the routes of any app that are closed.
+    async fn probe(&self, app: &App, deadline: Instant) -> (Vec<String>, Result<Vec<String>, String>) {
+        if !self.started.contains_key(&app.id) {
+            let closed =
+                if app.instances == 0 { Ok(Vec::new()) } else { closed_routes(self.clients, app).await };
+            return (Vec::new(), closed);
+        }
+
         let Clients { marathon, master, .. } = self.clients;
         // An empty version skips the check for a later change.
         let outcome = status::outcome(Some(app), "").unwrap_or_else(|why| why);
@@ -165,11 +176,6 @@ impl Checks<'_> {
         {
             lines.push(default_route::summary(&object.definition, ports));
         }
-        for line in lines {
-            // A closed pipe must not stop the command.
-            progress::result(format_args!("{}: {}", app.id, visible(&line)));
-        }
-
-        found.closed_routes()
+        (lines, found.closed_routes())
     }
 }

@@ -9,12 +9,13 @@ use client::stack_apps::{StackApps, change_pod, refuse_start, schedule_change, s
 use client::text::visible;
 use client::{Accepted, App, Marathon, Optional as _, WithJson, app_path, escape, pod_path};
 use compose::stack::LABEL;
+use futures_util::TryStreamExt as _;
 use http::Method;
 use serde_json::Value;
 
 use super::watch;
 use crate::read::outages::Unconfirmed;
-use crate::{Clients, progress};
+use crate::{Clients, progress, side_by_side};
 
 /// The parameters of each change.
 pub const QUERY: &str = "force=true&awaitPorts=true&checkSecrets=true";
@@ -106,11 +107,23 @@ pub async fn stop_jobs(clients: &Clients, services: &Workloads) -> anyhow::Resul
 }
 
 /// The change that stops an app. Tells the user if a deploy has stopped it already.
-pub fn user_stop(app: &App) -> Option<Value> {
+fn user_stop(app: &App) -> Option<Value> {
     if let Some(state) = refuse_start(app) {
         progress::note(visible(&state));
     }
     stop_change(app)
+}
+
+/// Scales apps to 0. Returns the ids of those that weren't stopped already.
+pub async fn begin_stops<'a>(
+    marathon: &Marathon,
+    apps: &[&'a WithJson<App>],
+    query: &str,
+) -> anyhow::Result<Vec<&'a str>> {
+    let changes = Vec::from_iter(apps.iter().filter_map(|&app| Some((app, user_stop(app)?))));
+    let requests = changes.iter().map(|(app, change)| put(marathon, app, change, query));
+    let _: Vec<Accepted> = side_by_side(requests).try_collect().await?;
+    Ok(changes.into_iter().map(|(app, _)| app.id.as_str()).collect())
 }
 
 /// Stops the jobs, then stops the apps in reverse dependency order, waiting for each tier. Fails at the end if one of
@@ -126,13 +139,7 @@ pub async fn stop(clients: &Clients, stack: &str, services: &Workloads) -> anyho
     }
 
     for tier in tiers(&services.apps).into_iter().rev() {
-        let mut stopping = Vec::new();
-        for app in &tier {
-            if let Some(change) = user_stop(app) {
-                put(&clients.marathon, app, &change, QUERY).await?;
-                stopping.push(app.id.as_str());
-            }
-        }
+        let stopping = begin_stops(&clients.marathon, &tier, QUERY).await?;
         watch::stopped(&clients.marathon, stack, stopping.clone()).await?;
 
         // The apps that an earlier `stop` has scaled to 0 are checked too.
