@@ -38,9 +38,9 @@ esac
 exec "$real" "$@"
 "#;
 /// Without its wrapper, the host then has no restic.
-const INSTALL_WRAPPERS: &str = "set -e; mkdir bin real; touch calls real/restic; \
+const INSTALL_WRAPPERS: &str = "set -e; mkdir bin real; touch calls; \
      install wrapper bin/restic; \
-     mount --bind $(which restic) real/restic; \
+     install $(which restic) real/restic; \
      while restic=$(which restic); do mount --bind /dev/null $restic; done";
 /// Holds a lease on a file until a request is withdrawn. Another process' attempt to open it creates the reply.
 const LEASE: &str = "import fcntl, os, signal, sys, time
@@ -87,7 +87,8 @@ impl Cluster {
         let printed = start_first_server(&mut server, &format!("{RECORD_PID} tepui server"));
         site.user.run(&printed.login);
         let target = site.host(TARGET_HOST);
-        let mut cluster = Cluster { agents: Vec::new(), server, target, site, backend, has_real_disks, started };
+        let mut cluster =
+            Cluster { agents: Vec::new(), server, target, site, backend, has_real_disks, started };
         cluster.add_agent();
         cluster.add_agent();
         cluster.start_target();
