@@ -58,7 +58,8 @@ impl FreshHost {
         FreshHost { network, name: name.to_owned(), holder, init, account: None, services: Vec::new(), env }
     }
 
-    /// Kills all processes, and boots with the same files but for /run. The kernel's network settings and boot time stay.
+    /// Kills all processes, and boots with the same files but for /run. The boot time stays, and so do the network's
+    /// settings but for tepui's firewall rules.
     #[track_caller]
     pub fn reboot(&mut self) {
         self.power_off();
@@ -67,6 +68,7 @@ impl FreshHost {
         self.run(
             "cat /proc/sys/kernel/random/uuid >/run/boot_id && mount --bind /run/boot_id /proc/sys/kernel/random/boot_id",
         );
+        self.run("nft list tables | sed -n '/ tepui/s/^/delete /p' | nft -f -");
     }
 
     /// Returns the holder and the host's PID 1.
