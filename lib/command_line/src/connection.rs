@@ -193,11 +193,14 @@ impl Connection<'_> {
         if let Some(server) = &self.flags.local_server {
             return Ok(server.client.clone());
         }
-        let header = self.given_credentials()?;
-        match &self.flags.context {
-            Some(context) => Ok(context.client(header).map_err(failed)?.with_prefix(MASTER_PREFIX)),
-            None => Ok(HttpClient::secured(self.tls()?, header)),
+        if let Some(client) = self.flags.context_client.get() {
+            return Ok(client.clone());
         }
+
+        let header = self.given_credentials()?;
+        let Some(context) = &self.flags.context else { return Ok(HttpClient::secured(self.tls()?, header)) };
+        let client = context.client(header).map_err(failed)?.with_prefix(MASTER_PREFIX);
+        Ok(self.flags.context_client.get_or_init(|| client).clone())
     }
 
     /// Reads `--credential` or `--token_file`.

@@ -73,15 +73,18 @@ async fn pull(
     matches: &ArgMatches,
 ) -> anyhow::Result<usize> {
     let is_quiet = matches.get_flag("quiet");
-    let deployed = Services::fetch(clients, scope).await?;
-    let stack_record = clients.master.find_stacks(&scope.stack).await?.pop();
+    let (deployed, records, snapshot) = tokio::join!(
+        Box::pin(Services::fetch(clients, scope)),
+        Box::pin(clients.master.find_stacks(&scope.stack)),
+        Box::pin(Snapshot::fetch(clients)),
+    );
+    let (deployed, stack_record, snapshot) = (deployed?, records?.pop(), snapshot?);
     let secret = stack_record.as_ref().and_then(|record| record.settings.pull_secret.as_ref());
     let eligible = Box::pin(pull_agents::by_service(&clients.master, project, scope, &deployed)).await?;
     let policy = matches.get_one::<String>("policy").map(String::as_str);
     let images = wanted_images(project, scope, policy, matches.get_flag("ignore_buildable"));
     let lookups = image_lookups(images, scope, &deployed, &eligible, secret);
 
-    let snapshot = Box::pin(Snapshot::fetch(clients)).await?;
     let mut pinned_images =
         stack_record.as_ref().map(|record| record.settings.images.clone()).unwrap_or_default();
     pinned_images.extend(running(clients, &scope.stack, &snapshot, secret).await?);

@@ -49,12 +49,16 @@ impl LogPrinter {
         writer: Writer,
         has_ended: bool,
     ) -> anyhow::Result<LogPrinter> {
-        let mut sizes = [None; 2];
-        for (index, file) in FILES.into_iter().enumerate() {
-            if options.shown[index] {
-                sizes[index] = sandbox.size(file).await?;
-            }
-        }
+        let needs_times = options.since.is_some() || options.until.is_some() || options.has_times;
+        // The times also give the order in which both files, or several tasks, have written.
+        let reads_times = needs_times || options.shown == [true; 2] || writer.is_merged();
+        let (stdout_size, stderr_size, times_size) = tokio::try_join!(
+            size_if(&sandbox, FILES[0], options.shown[0]),
+            size_if(&sandbox, FILES[1], options.shown[1]),
+            size_if(&sandbox, model::sandbox::OUTPUT_TIMES, reads_times),
+        )?;
+
+        let sizes = [stdout_size, stderr_size];
         if has_ended && sizes == [None; 2] {
             bail!(
                 "agent {} has no output of the task: it has not started yet, or its files were removed",
@@ -62,10 +66,6 @@ impl LogPrinter {
             );
         }
 
-        let needs_times = options.since.is_some() || options.until.is_some() || options.has_times;
-        // The times also give the order in which both files, or several tasks, have written.
-        let reads_times = needs_times || options.shown == [true; 2] || writer.is_merged();
-        let times_size = if reads_times { sandbox.size(model::sandbox::OUTPUT_TIMES).await? } else { None };
         let has_data = sizes.iter().flatten().any(|size| *size > 0);
         if needs_times && has_data && times_size.is_none() {
             bail!(
@@ -287,6 +287,10 @@ impl LogPrinter {
             }
         }
     }
+}
+
+async fn size_if(sandbox: &Sandbox, file: &str, is_needed: bool) -> anyhow::Result<Option<u64>> {
+    if is_needed { Ok(Box::pin(sandbox.size(file)).await?) } else { Ok(None) }
 }
 
 fn parse(lines: &[u8]) -> Vec<Mark> {

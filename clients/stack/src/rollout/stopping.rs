@@ -29,8 +29,11 @@ pub struct Workloads {
 
 impl Workloads {
     pub async fn fetch(clients: &Clients, stack: &str) -> anyhow::Result<Workloads> {
-        let apps = clients.marathon.get::<StackApps>(StackApps::PATH).await?.of_stack(stack);
-        let mut jobs = all_jobs(clients).await?;
+        let (apps, jobs) = tokio::join!(
+            Box::pin(clients.marathon.get::<StackApps>(StackApps::PATH)),
+            Box::pin(all_jobs(clients))
+        );
+        let (apps, mut jobs) = (apps?.of_stack(stack), jobs?);
         jobs.retain(|job| job["labels"][LABEL] == stack);
         Ok(Workloads { apps, jobs })
     }

@@ -13,10 +13,12 @@ mod value_names;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
 use client::context::ClusterContext;
+use http_client::HttpClient;
 use model::flags::{BadFlag, Flag, FlagGroup, FlagType, FlagValues};
 use security::tls::flags::TlsFlags;
 
@@ -111,6 +113,8 @@ pub struct Flags {
     pub notes: Vec<Note>,
     /// The cluster that the command reaches through its gateways.
     pub context: Option<ClusterContext>,
+    /// The client for that cluster. All requests of a command share its connections, since each takes two round trips.
+    pub context_client: OnceLock<HttpClient>,
     pub local_server: Option<LocalServer>,
     /// The flags that come from Mesos' variables and files, and those that only Mesos has.
     pub from_mesos: BTreeSet<String>,
