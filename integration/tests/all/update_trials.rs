@@ -120,3 +120,24 @@ fn a_rollback_has_a_trial_only_while_the_service_works() {
     shop.start("rollback 1", "").wait().expect(1);
     assert!(shop.instances().is_superset(&working));
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_release_is_confirmed_while_its_predecessor_still_drains() {
+    needs!("docker-registry", "skopeo");
+    let registry = Registry::start();
+    let keys = "command: sleep 999, environment: [VERSION], expose: [80], \
+                labels: {TEPUI_UPDATE_ORDER: start-first, TEPUI_DRAIN_DELAY: 300}";
+    let shop = Shop::new(keys, &registry.push("web", &busybox()).name);
+    shop.deploy("1");
+    shop.write("shop/.env", "VERSION=2");
+    shop.start("compose up -d", "").wait().expect(0);
+    assert_ne!(shop.app()["deployments"], serde_json::json!([]));
+
+    shop.write("shop/.env", "VERSION=3");
+    let _deploy = shop.start("compose up -d", "");
+    eventually("release 2 is good", || {
+        let refusal = shop.start("rollback 9 --dry_run", "").wait().stderr;
+        (refusal.contains("1, 2") && !refusal.contains("2 (unconfirmed)")).then_some(())
+    });
+}

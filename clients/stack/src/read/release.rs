@@ -101,7 +101,12 @@ pub async fn capture(clients: &Clients, plan: &Plan, snapshot: &Snapshot) -> any
 pub async fn is_working(clients: &Clients, name: &str, release: &Release) -> anyhow::Result<bool> {
     let started = release.objects.iter().filter(|object| object.typed().count() != Count::Number(0));
     let started: BTreeSet<&String> = started.map(|object| &object.id).collect();
-    let apps = without_finished_deployments(Feed::new(&clients.marathon, name).next().await?).apps;
+    let mut apps = without_finished_deployments(Feed::new(&clients.marathon, name).next().await?).apps;
+    // Once the new instances are past their trial, it doesn't matter that old ones still drain.
+    for app in apps.iter_mut().filter(|app| app.progress.watch_millis == 0 && !app.progress.is_held) {
+        app.deployments.clear();
+    }
+
     let is_judged = |app: &&App| started.contains(&app.id) && !release.excused.contains(&app.id);
     let apps: Vec<&App> = apps.iter().filter(is_judged).collect();
 

@@ -220,8 +220,10 @@ pub fn outcome(app: Option<&App>, version: &str) -> Result<String, String> {
         return Ok("suspended, no instance runs".to_owned());
     }
 
-    let running = app.tasks.iter().filter(|task| task.is_running());
-    let addresses: Vec<String> = running.map(|task| address(app, task)).collect();
+    // Old instances may still run beside the new ones.
+    let mut running = Vec::from_iter(app.tasks.iter().filter(|task| task.is_running()));
+    running.sort_by_key(|task| !app.is_current(&task.version));
+    let addresses: Vec<String> = (0..desired).zip(running).map(|(_, task)| address(app, task)).collect();
     let shown = addresses[..addresses.len().min(MAX_ADDRESSES)].join(", ");
     let more = if addresses.len() > MAX_ADDRESSES { ", ..." } else { "" };
     Ok(format!("{} at {shown}{more}", running_instances(desired)))
