@@ -16,7 +16,7 @@ use compose::Options;
 use stack::read::access::require_role;
 
 use super::project::Scope;
-use super::replica::{index_argument, is_stand_in, replicas};
+use super::replica::{former_index, index_argument, is_stand_in, replicas};
 use super::services::Services;
 use super::{earlier_logs, redundant, services_argument, switch};
 use crate::logs::follow::{End, Source, follow, print_each};
@@ -210,7 +210,7 @@ impl StackLogs {
             });
             for &task in tasks.iter().filter(|task| task.container_id().is_some()) {
                 let index = active.iter().find(|(_, replica)| replica.id == task.id).map(|(index, _)| *index);
-                let number = index.unwrap_or(1);
+                let number = index.unwrap_or_else(|| former_index(task, &tasks));
                 if self.index.is_some_and(|wanted| wanted != number) {
                     continue;
                 }

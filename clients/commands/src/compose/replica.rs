@@ -56,6 +56,13 @@ pub(super) fn replicas<'a>(tasks: &[&'a Task]) -> BTreeMap<usize, &'a Task> {
     active.into_iter().enumerate().map(|(position, task)| (position + 1 + gaps_below(task), task)).collect()
 }
 
+/// The index that a terminated task had: the rank of its number among the service's `tasks` with the same definition.
+pub(super) fn former_index(task: &Task, tasks: &[&Task]) -> usize {
+    let Some((number, definition)) = kept_replica(task) else { return 1 };
+    let peers = tasks.iter().copied().filter_map(kept_replica).filter(|(_, other)| *other == definition);
+    BTreeSet::from_iter(peers.map(|(number, _)| number)).range(..number).count() + 1
+}
+
 /// The replica of `--index`, or else all. There is at least one.
 pub(super) fn select_all<'a>(
     scope: &Scope,
@@ -128,6 +135,13 @@ mod tests {
             let indexed = replicas(&[&ended, &ended, &high, &low]);
             assert_eq!(expected.map(|index| indexed[&index].id.as_str()), ["2new", "4new"], "{}", ended.id);
         }
+    }
+
+    #[test]
+    fn a_terminated_task_keeps_its_index() {
+        let tasks = [(4, "old"), (6, "old"), (5, "old"), (2, "new"), (1, "new"), (2, "new")];
+        let tasks = tasks.map(|(number, definition)| task(number, definition, "TASK_KILLED"));
+        assert_eq!(tasks.each_ref().map(|task| former_index(task, &tasks.each_ref())), [1, 3, 2, 2, 1, 2]);
     }
 
     #[test]

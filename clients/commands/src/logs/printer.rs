@@ -112,8 +112,8 @@ impl LogPrinter {
         if options.follows && (options.pattern.is_some() || self.writer.is_merged()) {
             sizes = self.ends_of_complete_lines(sizes).await?;
         }
-        if self.writer.is_merged() {
-            // Otherwise tasks that keep writing could take turns forever.
+        if self.writer.is_merged() || (options.tail.is_some() && !options.follows) {
+            // Otherwise tasks that keep writing could take turns forever, or add to the last lines.
             self.ends = sizes;
         }
 
