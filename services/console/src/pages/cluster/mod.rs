@@ -11,7 +11,7 @@ use askama::Template;
 use axum::response::Response;
 use client::delegated::RequestError;
 use http::StatusCode;
-use model::overview::{Amounts, AppRow, Apps, Cluster, FilledAgent, Jobs, Task};
+use model::overview::{ALL_STACKS, Amounts, AppRow, Apps, Cluster, FilledAgent, Jobs, Task};
 use model::problems::Problem;
 
 use super::app_problems::AppProblems;
@@ -34,6 +34,8 @@ const SHORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum numbers of listed items.
 const MAX_DEPLOYMENTS: usize = 10;
 const MAX_PROBLEMS: usize = 30;
+/// The query for counts without rows.
+const STACK_COUNTS: [(&str, &str); 2] = [("stack", ALL_STACKS), ("limit", "0")];
 
 /// An item that needs attention, or a task that failed.
 struct Row {
@@ -86,17 +88,29 @@ pub struct ClusterPage<'a> {
     stacks: stacks::Stacks,
 }
 
-/// The counts of Marathon's apps, and those with a deployment in progress. `None` if the console has no Marathon.
+/// The counts of all apps and of each stack's, and the apps with a deployment in progress.
+/// `None` if the console has no Marathon.
 async fn apps(request: &PageRequest) -> Option<Result<Apps, RequestError>> {
     request.console.settings.marathon.as_ref()?;
-    let limit = MAX_DEPLOYMENTS.to_string();
-    Some(app_state::read(request, &[("state", "deploying"), ("limit", limit.as_str())]).await)
+    let mut counts = app_state::read(request, &STACK_COUNTS).await;
+
+    // Each such request goes through all apps, so this one is made only if it has rows.
+    if let Ok(counts) = &mut counts
+        && counts.counts.deploying > 0
+    {
+        let limit = MAX_DEPLOYMENTS.to_string();
+        match app_state::read(request, &[("state", "deploying"), ("limit", limit.as_str())]).await {
+            Ok(deploying) => counts.apps = deploying.apps,
+            Err(why) => return Some(Err(why)),
+        }
+    }
+    Some(counts)
 }
 
-/// The counts of Chronos' jobs. `None` if the console has no Chronos.
+/// The counts of all jobs and of each stack's. `None` if the console has no Chronos.
 async fn jobs(request: &PageRequest) -> Option<Result<Jobs, RequestError>> {
     request.console.settings.chronos.as_ref()?;
-    Some(super::jobs::read(request, &[("limit", "0")]).await)
+    Some(super::jobs::read(request, &STACK_COUNTS).await)
 }
 
 pub async fn show(request: PageRequest) -> Response {
@@ -109,11 +123,8 @@ pub async fn show(request: PageRequest) -> Response {
     // If Marathon can't reach the master, it will probably not answer here either.
     let timeout = if problem.is_none() { REQUEST_TIMEOUT } else { SHORT_TIMEOUT };
     let master = request.master();
-    let (cluster, problems, counts) = tokio::join!(
-        master.get_within::<Cluster>("/overview", timeout),
-        problems::load(&request, timeout),
-        Box::pin(stacks::read_counts(&request))
-    );
+    let (cluster, problems) =
+        tokio::join!(master.get_within::<Cluster>("/overview", timeout), problems::load(&request, timeout));
 
     match cluster {
         Ok(cluster) => {
@@ -121,7 +132,7 @@ pub async fn show(request: PageRequest) -> Response {
             let (roles, hosts, stacks) = tokio::join!(
                 Roles::load(&request),
                 Box::pin(hosts::read(&request, &cluster)),
-                Box::pin(stacks::read(&request, counts, &problems))
+                Box::pin(stacks::read(&request, apps.as_ref(), jobs.as_ref(), &problems))
             );
             let mut frame = Frame::new(&request, NavItem::Cluster, "");
             let stacks = frame.optional_part("The stacks", stacks);

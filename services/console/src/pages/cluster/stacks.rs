@@ -2,11 +2,11 @@
 
 use client::delegated::RequestError;
 use futures_util::future::join_all;
-use model::overview::{ALL_STACKS, Apps, Jobs};
+use model::overview::{Apps, Jobs};
 
 use crate::pages::app_problems::AppProblems;
+use crate::pages::stack_details;
 use crate::pages::stacks::Summary;
-use crate::pages::{app_state, jobs, stack_details};
 use crate::parts::{Look, Status};
 use crate::session::PageRequest;
 
@@ -28,31 +28,27 @@ pub(super) struct Stacks {
     pub total: usize,
 }
 
-type Counts = (Apps, Jobs);
-
-/// The schedulers' counts for each stack. They are empty for a scheduler that the console doesn't have.
-pub(super) async fn read_counts(request: &PageRequest) -> Result<Counts, RequestError> {
-    let filter = [("stack", ALL_STACKS), ("limit", "0")];
-    let (apps, jobs) = tokio::join!(app_state::read(request, &filter), jobs::read(request, &filter));
-    let jobs = match jobs {
-        Err(why) if why.is_unavailable() => Jobs::default(),
-        jobs => jobs?,
-    };
-    Ok((apps?, jobs))
-}
-
-/// Fails if any read does, since a stack must not look as if it ran or had no URL.
+/// `apps` and `jobs` are the counts of the schedulers that the console has. Lists none if any read fails, since a stack must not
+/// look as if it ran or had no URL.
 pub(super) async fn read(
     request: &PageRequest,
-    counts: Result<Counts, RequestError>,
+    apps: Option<&Result<Apps, RequestError>>,
+    jobs: Option<&Result<Jobs, RequestError>>,
     problems: &AppProblems,
 ) -> Result<Stacks, RequestError> {
-    let (apps, jobs) = counts?;
+    // The page says why the apps or jobs are missing.
+    let Some(Ok(apps)) = apps else { return Ok(Stacks::default()) };
+    let no_jobs = Jobs::default();
+    let jobs = match jobs {
+        Some(Ok(jobs)) => jobs,
+        Some(Err(why)) if !why.is_unavailable() => return Ok(Stacks::default()),
+        _ => &no_jobs,
+    };
     if apps.stacks.is_empty() {
         return Ok(Stacks::default());
     }
 
-    let summaries = Summary::by_stack(&apps, &jobs, &Box::pin(problems.failing_stacks(request)).await?);
+    let summaries = Summary::by_stack(apps, jobs, &Box::pin(problems.failing_stacks(request)).await?);
     let mut states: Vec<(String, Status)> =
         summaries.into_iter().map(|(name, summary)| (name, summary.status())).collect();
     let total = states.len();
