@@ -83,6 +83,8 @@ fn time_rollback(project: &Project<'_>) -> Result<[Duration; 2]> {
             let status = tools.tepui("status").output();
             status.is_ok_and(|status| String::from_utf8_lossy(&status.stdout).contains("5xx"))
         })?;
-        timed(tools.tepui("rollback").current_dir(&project.dir))
+        // Its clients go on, and their first requests fail.
+        let rollback = || timed(tools.tepui("rollback").current_dir(&project.dir));
+        send_during(rollback, tools.ingress, &mut Requests::default())
     })
 }
