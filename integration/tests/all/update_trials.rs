@@ -123,11 +123,11 @@ fn a_rollback_has_a_trial_only_while_the_service_works() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_release_is_confirmed_while_its_predecessor_still_drains() {
+fn a_release_is_confirmed_while_its_predecessor_is_still_stopping() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
-    let keys = "command: sleep 999, environment: [VERSION], expose: [80], \
-                labels: {TEPUI_UPDATE_ORDER: start-first, TEPUI_DRAIN_DELAY: 300}";
+    let keys = "command: [sh, -c, 'trap \"\" TERM; sleep 999'], stop_grace_period: 5m, environment: [VERSION], \
+                labels: {TEPUI_UPDATE_ORDER: start-first}";
     let shop = Shop::new(keys, &registry.push("web", &busybox()).name);
     shop.deploy("1");
     shop.write("shop/.env", "VERSION=2");
