@@ -224,6 +224,9 @@ const loseHost = async pages => {
   assert.match(await page.innerText("[aria-labelledby=cap]"), /Without 1 agent[^]*of 3 requested/);
   await walk([page], "dead", ["cluster", agent]);
   await walk(pages, "waiting", ["stack/shop"]);
+
+  await shell(`tepui agents remove ${agent.slice("agent/".length)} --force --powered_off`);
+  await shows(page, "#problems", /Volume missing\s*\/shop\/data/);
 };
 
 withBrowser(folder, ["--no-proxy-server"], async (/** @type {(options: object) => Promise<Page>} */ newPage) => {

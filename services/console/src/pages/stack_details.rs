@@ -28,6 +28,7 @@ pub struct Details {
     pub ports: Vec<PortRow>,
     pub urls: Vec<UrlRow>,
     pub waits: Vec<super::stack_hosts::HostWait>,
+    pub losses: Vec<(String, crate::prose::Prose)>,
     /// The last deployed first.
     pub releases: Vec<ReleaseSummary>,
     /// Newest first.
@@ -116,6 +117,7 @@ impl Details {
             restore: record.restore.as_deref().cloned().filter(is_current),
             urls: Vec::new(),
             waits: Vec::new(),
+            losses: Vec::new(),
             names: ServiceNames::new(record),
             releases: record.releases.clone(),
             history: history(record, apps),

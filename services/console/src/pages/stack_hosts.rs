@@ -1,9 +1,10 @@
-//! The hosts that are down, and that the services of a stack wait for.
+//! What the services of a stack wait for: hosts that are down, and volumes that have gone with theirs.
 
 use std::collections::BTreeMap;
 
 use client::{App, WithJson};
 use model::problems::ProblemKind;
+use model::stacks::StackRecord;
 use model::volumes::VolumeList;
 
 use super::app_problems::AppProblems;
@@ -58,4 +59,15 @@ pub fn find_waits(
         }
     }
     waits
+}
+
+/// The path of each missing volume of a stack, with what `tepui status` says about it.
+pub fn find_losses(record: &StackRecord, problems: &AppProblems, roles: &Roles) -> Vec<(String, Prose)> {
+    let mut losses = Vec::new();
+    for problem in &problems.0 {
+        if problem.kind == ProblemKind::VolumeMissing && record.has_volume(&problem.subject.name) {
+            losses.push((problem.subject.name.clone(), Prose::of_problem(problem, roles)));
+        }
+    }
+    losses
 }

@@ -221,6 +221,7 @@ async fn read(request: &PageRequest, name: &str) -> Result<StackPage, RequestErr
     let volumes = frame.optional_part("The volumes", volumes);
     let mut details = Details::new(&apps, &record);
     details.waits = super::stack_hosts::find_waits(&apps, &volumes, &problems, &frame.roles);
+    details.losses = super::stack_hosts::find_losses(&record, &problems, &frame.roles);
     let volumes = volumes_of(&volumes, &record, &members.apps);
     if frame.roles.may_edit(name)
         && details.changed_by.is_none()
