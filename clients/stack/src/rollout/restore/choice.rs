@@ -153,6 +153,7 @@ impl Restorer<'_> {
                 }
                 let undo = reverse(&last, &newest.tag());
                 describe_undo(name, &last, &undo, &volumes, &mut preview)?;
+                preview.lines.extend(describe_failed_deploy(&record, &last));
                 undo
             }
         };
@@ -343,6 +344,17 @@ fn describe_last_undo(record: &StackRecord, volumes: &[Volume]) -> Vec<String> {
     };
     let last = record.restore.iter().filter(|last| !last.is_undo);
     last.flat_map(|last| last.displaced_copies()).filter_map(describe).collect()
+}
+
+/// A failed deploy records no release, but its migration may have changed the data that an undo brings back.
+fn describe_failed_deploy(record: &StackRecord, last: &StackRestore) -> Option<String> {
+    let before = record.history().skip_while(|result| result.message != last.outcome()).nth(1)?;
+    (!last.is_undo && !before.is_success && before.release.is_none()).then(|| {
+        format!(
+            "{}: the change before that restore had failed, so release {} may not fit this data; deploy its files again afterwards",
+            record.name, last.former_release.number
+        )
+    })
 }
 
 fn describe_undo(

@@ -184,6 +184,7 @@ impl Restorer<'_> {
             .cloned()
             .ok_or_else(|| anyhow!("{} has no unfinished restore", self.name))?;
 
+        let data = if restore.is_undo { "its earlier data" } else { "the restored data" };
         let mut lines = Vec::new();
         let mut is_uncertain = false;
         for volume in restore.volumes.clone() {
@@ -193,8 +194,7 @@ impl Restorer<'_> {
                 Ok(findings) => {
                     apply_findings(&mut restore, findings);
                     let is_pending = pending(&restore).any(|other| other.path == volume.path);
-                    if is_pending { "has not got the restored data" } else { "has the restored data" }
-                        .to_owned()
+                    format!("{} {data}", if is_pending { "has not got" } else { "has" })
                 }
                 Err(error) => format!("may have either data: {error:#}"),
             };
@@ -217,6 +217,9 @@ impl Restorer<'_> {
             "{name}: gave up {}; {advice}. `tepui compose -p {name} start` starts the stopped services",
             restore.title()
         ));
+        if may_undo {
+            lines.push(format!("{name}: `tepui compose -p {name} restore --undo` reverts it"));
+        }
         Ok(lines.join("\n"))
     }
 }
