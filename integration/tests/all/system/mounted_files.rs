@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::server::site::{Site, Size, start_first_server};
 
 const FILES: usize = 300;
-/// Without `noauto_da_alloc`, ext4 would write a file's data before its rename even if nobody had synced it.
+/// `noauto_da_alloc` turns off ext4's flush on rename, which would hide a missing fsync.
 const DISK: &str =
     "truncate --size=1G disk && mkfs.ext4 -q disk && mount -o loop,noauto_da_alloc disk /var/lib/tepui";
 /// EXT4_IOC_SHUTDOWN with EXT4_GOING_FLAGS_LOGFLUSH: the journal reaches the disk, and unsynced data doesn't.

@@ -129,7 +129,7 @@ async fn agent(
     Ok(())
 }
 
-/// Answers each request that there is no such file. The requests are short, so each is one piece.
+/// Responds to each HTTP request with 404. A request is short enough to arrive in a single message.
 async fn serve_tunnel(channel: Channel, token: Piece) -> Result<()> {
     const RESPONSE: &[u8] = b"HTTP/1.1 404 Not Found\r\ncontent-length: 7\r\n\r\nno file";
 

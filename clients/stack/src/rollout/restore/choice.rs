@@ -351,7 +351,7 @@ fn describe_failed_deploy(record: &StackRecord, last: &StackRestore) -> Option<S
     let before = record.history().skip_while(|result| result.message != last.outcome()).nth(1)?;
     (!last.is_undo && !before.is_success && before.release.is_none()).then(|| {
         format!(
-            "{}: the change before that restore had failed, so release {} may not fit this data; deploy its files again afterwards",
+            "{}: the deploy before that restore had failed and may have migrated this data, so release {} may not work with it",
             record.name, last.former_release.number
         )
     })
