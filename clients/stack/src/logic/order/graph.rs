@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::definition::Definition;
 use client::App;
 use compose::stack::{Condition, Kind, Need, Object};
-use model::docker::HookKind;
+use model::docker::{HookKind, NetworkOwner};
 
 use super::{Service, Work};
 use crate::logic::health::broken::{blockers, needs_dependencies};
@@ -68,6 +68,7 @@ impl Graph {
         mark_optional(&mut graph.services);
         graph.add_recoveries(plan, &live, wait, reruns);
         graph.add_writers(plan, &live);
+        graph.delay_network_owners(plan, &live);
         graph
     }
 
@@ -131,6 +132,27 @@ impl Graph {
 
     fn work(&self, id: &str) -> Work {
         self.services.get(id).map_or(Work::Nothing, |service| service.work)
+    }
+
+    /// The update of a network's owner ends its guests. It waits for the launches that they wait for, so that all are
+    /// sent together, and restart once.
+    fn delay_network_owners(&mut self, plan: &Plan, live: &BTreeMap<&str, &App>) {
+        for (guest, app) in live {
+            let Some(NetworkOwner { app: owner, .. }) = app.container.network_owner() else { continue };
+            if self.work(guest) != Work::Deploy || self.work(&owner) != Work::Deploy {
+                continue;
+            }
+
+            let mut launches = plan.stack.prerequisites(guest);
+            launches.retain(|id| {
+                self.work(id) == Work::Launch && !plan.stack.prerequisites(id).contains(owner.as_str())
+            });
+            if let Some(service) = self.services.get_mut(&owner) {
+                let need =
+                    |id: &str| Need { id: id.to_owned(), condition: Condition::Started, is_required: false };
+                service.needs.extend(launches.into_iter().map(need));
+            }
+        }
     }
 
     fn add_writers(&mut self, plan: &Plan, live: &BTreeMap<&str, &App>) {
