@@ -55,6 +55,10 @@ pub struct StackRestore {
     pub volumes: Vec<RestoredVolume>,
     /// The services that the user had stopped.
     pub stopped: BTreeSet<String>,
+    /// Whether the stack was down or failing when it began.
+    pub began_in_failure: bool,
+    /// Whether it returns to such a state, so that it finishes even if the services fail again.
+    pub may_fail: bool,
     /// Until then, no other command can change the stack.
     pub is_finished: bool,
 }

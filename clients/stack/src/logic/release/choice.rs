@@ -17,7 +17,10 @@ pub fn named_target(record: &StackRecord, requested: Option<u64>) -> anyhow::Res
     }
     // Its networks, counts and anonymous volumes are gone, and a new start may need its migrations.
     if record.last_result.is_none() {
-        bail!("{name} is down; start it with `tepui compose -p {name} up -d`, and then roll it back");
+        bail!(
+            "{name} is down; `tepui compose -p {name} restore` returns it to a backup and its release, and `up -d` with \
+             the earlier files starts those on the present data"
+        );
     }
     let Some(number) = requested.or(interrupted_target(record)) else { return Ok(None) };
     let release = record.releases.iter().find(|release| release.number == number);

@@ -14,7 +14,6 @@ mod simulation;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::releases::ReleaseTag;
 use model::stack_restores::{RestoredVolume, StackRestore, VolumeData};
 
 /// What the cluster says about a volume.
@@ -35,6 +34,8 @@ pub enum Event {
     Inspected(BTreeMap<String, Finding>),
     /// The volumes of [`Effect::Stage`], each with its agent and run.
     Staged(Vec<RestoredVolume>),
+    /// The release of [`Effect::Deploy`] doesn't work.
+    ReleaseFailed(String),
     /// Any other effect has succeeded.
     Done,
 }
@@ -71,6 +72,8 @@ enum Phase {
 pub struct Course {
     pub restore: StackRestore,
     phase: Phase,
+    /// Why the release doesn't work, if the restore finishes nevertheless.
+    pub failure: Option<String>,
 }
 
 /// Updates a record by what the cluster says.
@@ -84,9 +87,9 @@ pub fn apply_findings(restore: &mut StackRestore, findings: &BTreeMap<String, Fi
     }
 }
 
-/// The restore that takes the stack back to where it was before this one. `current` is the release that runs if this one
-/// has finished. An unfinished one must have the latest [findings](apply_findings).
-pub fn reverse(restore: &StackRestore, current: &ReleaseTag) -> StackRestore {
+/// The restore that takes the stack back to where it was before this one, from the state that this one was to reach. An
+/// unfinished one must have the latest [findings](apply_findings).
+pub fn reverse(restore: &StackRestore) -> StackRestore {
     let reverse_volume = |volume: &RestoredVolume| {
         let (wanted, displaced) = match volume.displaced.clone() {
             // There is nothing to return to, so it stays as it is.
@@ -101,7 +104,9 @@ pub fn reverse(restore: &StackRestore, current: &ReleaseTag) -> StackRestore {
     StackRestore {
         is_undo: true,
         release: restore.former_release.clone(),
-        former_release: if restore.is_finished { current.clone() } else { restore.release.clone() },
+        former_release: restore.release.clone(),
+        began_in_failure: restore.may_fail,
+        may_fail: restore.began_in_failure,
         volumes: restore.volumes.iter().map(reverse_volume).collect(),
         is_finished: false,
         ..restore.clone()
@@ -115,7 +120,7 @@ pub fn pending(restore: &StackRestore) -> impl Iterator<Item = &RestoredVolume> 
 
 impl Course {
     pub fn new(restore: StackRestore) -> Course {
-        Course { restore, phase: Phase::Staging }
+        Course { restore, phase: Phase::Staging, failure: None }
     }
 
     /// Takes the result of the last effect, and returns the next one.
@@ -131,6 +136,11 @@ impl Course {
                 }
                 self.record(Phase::Stopping)
             }
+            Event::ReleaseFailed(why) if self.restore.may_fail => {
+                self.failure = Some(why);
+                self.advance()
+            }
+            Event::ReleaseFailed(why) => Effect::Fail(why),
             Event::Done => self.advance(),
         }
     }

@@ -1,6 +1,7 @@
 //! Restores and undos by seeded commands that die at any step, while hosts lose what they have staged.
 
 use model::random::SeededRng;
+use model::releases::ReleaseTag;
 
 use super::*;
 
@@ -28,6 +29,8 @@ struct World {
     writes: u32,
     /// Whether steps fail.
     is_faulty: bool,
+    /// Whether today's release fails, before the restore and after its undo.
+    is_broken: bool,
 }
 
 fn release(time: &str) -> ReleaseTag {
@@ -51,6 +54,7 @@ impl World {
             running,
             writes: 0,
             is_faulty: true,
+            is_broken: seed % 2 == 1,
         }
     }
 
@@ -133,7 +137,12 @@ impl World {
                         }
                     }
                 }
-                Effect::Deploy => self.running = Some(course.restore.release.digest.clone()),
+                Effect::Deploy => {
+                    self.running = Some(course.restore.release.digest.clone());
+                    if self.is_broken && course.restore.release.digest != BACKUP {
+                        event = Event::ReleaseFailed("it crashes".to_owned());
+                    }
+                }
                 Effect::Finish => return Some(()),
                 Effect::Fail(why) => panic!("{why}"),
             }
@@ -150,7 +159,11 @@ impl World {
                     let findings = self.inspect(&restore.volumes);
                     apply_findings(&mut restore, &findings);
                 }
-                Some(reverse(&restore, &current))
+                let mut undo = reverse(&restore);
+                if restore.is_finished {
+                    undo.began_in_failure = self.is_broken && current.digest != BACKUP;
+                }
+                Some(undo)
             }
             None if !is_undo => {
                 let volume = |path: &String| RestoredVolume {
@@ -162,6 +175,7 @@ impl World {
                 Some(StackRestore {
                     release: release(BACKUP),
                     former_release: current,
+                    began_in_failure: self.is_broken,
                     volumes,
                     ..StackRestore::default()
                 })

@@ -8,7 +8,7 @@ use client::SecretList;
 use client::text::visible;
 use model::history::short_commit;
 use model::overview::VolumeState;
-use model::releases::ReleaseSummary;
+use model::releases::{NewRelease, ReleaseSummary};
 use model::replicas::replica_of;
 use model::stack_restores::{RestoredVolume, StackRestore, VolumeData};
 use model::stacks::StackRecord;
@@ -50,6 +50,8 @@ pub struct Prepared {
     pub(super) restore: StackRestore,
     /// Whether the stack is in the middle of a restore.
     pub(super) is_resumed: bool,
+    /// What runs now, if the undo needs that as a new release.
+    pub(super) unrecorded: Option<NewRelease>,
     /// What it will do, in lines.
     pub preview: String,
     /// The volumes that keep their present data although the release uses them.
@@ -116,14 +118,7 @@ impl Restorer<'_> {
     pub async fn prepare(&self, lease: &Lease<'_>, request: &Request) -> anyhow::Result<Prepared> {
         let name = self.name;
         let record = self.fetch_record().await?;
-        ensure!(
-            record.last_result.is_some(),
-            "{name} is down; start it with `tepui compose -p {name} up -d`, and then restore it"
-        );
-        let newest = record
-            .releases
-            .first()
-            .with_context(|| format!("no release of {name} is recorded yet; apply it once"))?;
+        ensure!(!record.releases.is_empty(), "no release of {name} is recorded yet; apply it once");
 
         let volumes = self.fetch_volumes().await?;
         let unfinished = record.unfinished_restore();
@@ -134,6 +129,7 @@ impl Restorer<'_> {
                 return Ok(Prepared {
                     restore: restore.clone(),
                     is_resumed: true,
+                    unrecorded: None,
                     preview,
                     left_out: Vec::new(),
                 });
@@ -151,14 +147,24 @@ impl Restorer<'_> {
                     let findings = Box::pin(self.inspect(&last.volumes)).await?;
                     apply_findings(&mut last, &findings);
                 }
-                let undo = reverse(&last, &newest.tag());
+                let undo = reverse(&last);
                 describe_undo(name, &last, &undo, &volumes, &mut preview)?;
-                preview.lines.extend(describe_failed_deploy(&record, &last));
                 undo
             }
         };
 
+        let mut unrecorded = None;
         if unfinished.is_none() {
+            let present = Box::pin(self.inspect_present(&record)).await?;
+            if present.unrecorded.is_some() {
+                preview.lines.push(format!(
+                    "{name}: what runs now is recorded as release {}, for --undo",
+                    present.release.number
+                ));
+            }
+            restore.former_release = present.release;
+            restore.began_in_failure = !present.is_working;
+            unrecorded = present.unrecorded;
             restore.stopped = Box::pin(self.find_stopped(&restore)).await?;
         }
         Box::pin(self.check_release(lease, &restore, &volumes, &mut preview)).await?;
@@ -171,7 +177,7 @@ impl Restorer<'_> {
              Nothing was changed",
             visible(&left_out.join(", "))
         );
-        Ok(Prepared { restore, is_resumed: unfinished.is_some(), preview, left_out })
+        Ok(Prepared { restore, is_resumed: unfinished.is_some(), unrecorded, preview, left_out })
     }
 
     async fn plan_moment(
@@ -250,12 +256,10 @@ impl Restorer<'_> {
         preview.lines.extend(self.describe_newer_secrets(&release, seconds).await?);
         preview.lines.extend(describe_last_undo(record, volumes));
 
-        let former_release = record.releases.first().unwrap_or(summary).tag();
         Ok(StackRestore {
             moment: moment.short_id(),
             is_latest: selector.trim().eq_ignore_ascii_case("latest"),
             release: summary.tag(),
-            former_release,
             volumes: wanted,
             ..StackRestore::default()
         })
@@ -300,23 +304,12 @@ impl Restorer<'_> {
         preview: &mut Preview,
     ) -> anyhow::Result<()> {
         let name = self.name;
-        let (restored, mut current) = Box::pin(self.fetch_release(restore)).await?;
+        let (restored, current) = Box::pin(self.fetch_release(restore)).await?;
         let ReleaseSummary { number, commit, .. } = &restored.summary;
         let commit =
             if commit.is_empty() { String::new() } else { format!(" of commit {}", short_commit(commit)) };
         preview.lines.push(format!("{name}: then it runs release {number}{commit}, and no migration"));
         preview.lines.extend(restored.notes.clone());
-
-        if current.record.unfinished_restore().is_none()
-            && let Some(former) = current.record.find_release(&restore.former_release).cloned()
-            && let Some(former) = client::decoration(Box::pin(current.restore(self.clients, &former)).await)
-            && client::decoration(Box::pin(current.runs(self.clients, &former)).await) == Some(false)
-        {
-            preview.lines.push(format!(
-                "{name}: what runs differs from release {}, and --undo returns to that release, without the later changes",
-                former.summary.number
-            ));
-        }
 
         if pending(restore).all(|volume| find_present(volumes, &volume.path).is_some()) {
             let rollback =
@@ -346,17 +339,6 @@ fn describe_last_undo(record: &StackRecord, volumes: &[Volume]) -> Vec<String> {
     last.flat_map(|last| last.displaced_copies()).filter_map(describe).collect()
 }
 
-/// A failed deploy records no release, but its migration may have changed the data that an undo brings back.
-fn describe_failed_deploy(record: &StackRecord, last: &StackRestore) -> Option<String> {
-    let before = record.history().skip_while(|result| result.message != last.outcome()).nth(1)?;
-    (!last.is_undo && !before.is_success && before.release.is_none()).then(|| {
-        format!(
-            "{}: the deploy before that restore had failed and may have migrated this data, so release {} may not work with it",
-            record.name, last.former_release.number
-        )
-    })
-}
-
 fn describe_undo(
     name: &str,
     last: &StackRestore,
@@ -366,6 +348,9 @@ fn describe_undo(
 ) -> anyhow::Result<()> {
     let change = if last.is_undo { "undo" } else { "restore" };
     preview.lines.push(format!("{name}: returning to the state before the last {change}"));
+    if undo.may_fail {
+        preview.lines.push(format!("{name}: it was down or failing then"));
+    }
     for RestoredVolume { path, wanted, .. } in &undo.volumes {
         match wanted {
             VolumeData::Replaced(id) => {

@@ -4,11 +4,13 @@
 
 mod choice;
 mod data;
+mod present;
 
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use model::releases::NewRelease;
 use model::stack_restores::StackRestore;
 use model::stacks::{StackChange, StackRecord};
 use model::volumes::transfers::VolumeRef;
@@ -93,7 +95,8 @@ impl Restorer<'_> {
         let mut is_recorded = prepared.is_resumed;
         let mut course = Course::new(prepared.restore);
 
-        if let Err(error) = Box::pin(self.follow(lease, &mut course, &mut is_recorded)).await {
+        let followed = self.follow(lease, &mut course, prepared.unrecorded, &mut is_recorded);
+        if let Err(error) = Box::pin(followed).await {
             let restore = &course.restore;
             if is_recorded {
                 bail!(
@@ -109,6 +112,13 @@ impl Restorer<'_> {
         for (path, id) in course.restore.displaced_copies() {
             progress::note(format_args!("{path}: its former data is kept as the replaced copy {id}"));
         }
+        if let Some(why) = course.failure {
+            lease.finish(false, &course.restore.outcome()).await;
+            bail!(
+                "{why}\ntepui: {name}: has its former data again, with which it didn't work before either; deploy a fix, \
+                 or leave that data with `tepui compose -p {name} restore --undo`"
+            );
+        }
         Ok(course.restore.outcome())
     }
 
@@ -116,6 +126,7 @@ impl Restorer<'_> {
         &self,
         lease: &Lease<'_>,
         course: &mut Course,
+        mut unrecorded: Option<NewRelease>,
         is_recorded: &mut bool,
     ) -> anyhow::Result<()> {
         let mut event = Event::Begun;
@@ -127,13 +138,20 @@ impl Restorer<'_> {
                     event = Event::Staged(Box::pin(self.stage(&course.restore, volumes)).await?);
                 }
                 Effect::Record(restore) => {
+                    if let Some(release) = unrecorded.take() {
+                        Box::pin(self.record_release(lease, release)).await?;
+                    }
                     // The request may take effect without an answer.
                     *is_recorded = true;
                     lease.update(StackChange::KeepRestore(Some(Box::new(restore)))).await?;
                 }
                 Effect::Stop => Box::pin(self.stop(&course.restore)).await?,
                 Effect::Switch(volumes) => Box::pin(self.switch(&volumes)).await?,
-                Effect::Deploy => Box::pin(self.deploy(lease, &course.restore)).await?,
+                Effect::Deploy => {
+                    if let Err(error) = Box::pin(self.deploy(lease, &course.restore)).await {
+                        event = Event::ReleaseFailed(format!("{error:#}"));
+                    }
+                }
                 Effect::Finish => return Ok(()),
                 Effect::Fail(why) => bail!(why),
             }

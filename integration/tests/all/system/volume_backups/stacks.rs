@@ -10,7 +10,7 @@ use crate::server::site::Size;
 use crate::system::whole_system::{RECORD_PID, kill_service};
 
 /// Each row names its file and the version of the code.
-const WRITER: &str = "trap exit TERM; while sleep 0.1; do name=$$(cat /proc/sys/kernel/random/uuid); \
+const WRITER: &str = "test $$VERSION != broken || exit 1; trap exit TERM; while sleep 0.1; do name=$$(cat /proc/sys/kernel/random/uuid); \
      touch /uploads/$$name && psql -h db -U postgres -qc \"insert into files values ('$$name', $$VERSION)\"; done";
 const SCHEMA: &str = "create table if not exists files (name text, version int); ${MIGRATION:-}";
 const RESTORE: &str = "tepui compose restore latest --yes --force_unlock";
@@ -103,6 +103,43 @@ fn a_stack_on_one_host_returns_to_its_backup_and_back() {
     assert!(preview.contains("release 1") && !preview.contains("apart"), "{preview}");
 
     assert_goes_back_and_forth(&cluster);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn an_undo_returns_to_a_failed_deploy_and_leaves_the_stack_open() {
+    let cluster = break_shop(Cluster::start(Backend::Rest), "a0");
+    let before = assert_runs(&cluster, "2");
+    cluster.run("! VERSION=broken tepui apply");
+    assert!(cluster.run(RESTORE).contains("recorded as release 3"));
+    let since = assert_runs(&cluster, "1");
+
+    assert!(cluster.run(&format!("! {UNDO} 2>&1")).contains("didn't work before either"));
+    assert_eq!(
+        cluster.run("tepui app show /shop/web --json | jq -r '.. | .VERSION? // empty' | sort -u"),
+        "broken"
+    );
+    cluster.run("VERSION=2 tepui apply");
+    assert!(assert_runs(&cluster, "2").is_superset(&before));
+
+    cluster.run(UNDO);
+    assert!(assert_runs(&cluster, "1").is_superset(&since));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_stack_that_is_down_returns_without_its_files() {
+    let cluster = break_shop(Cluster::start(Backend::Rest), "a1");
+    let before = assert_runs(&cluster, "2");
+    cluster.run("tepui compose down");
+
+    cluster.run(RESTORE);
+    assert_runs(&cluster, "1");
+    cluster.site.wait_until_healthy(Size { servers: 1, agents: 2 });
+
+    cluster.run(UNDO);
+    assert!(assert_runs(&cluster, "2").is_superset(&before));
+    cluster.run("VERSION=2 tepui apply");
 }
 
 #[test]
