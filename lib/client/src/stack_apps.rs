@@ -17,9 +17,11 @@ impl StackApps {
     /// Lists the apps of all stacks with their instances.
     pub const PATH: &str = "/v2/apps?embed=apps.failures&embed=apps.counts&label=tepui.stack";
 
-    pub fn of_stack(mut self, name: &str) -> Vec<WithJson<App>> {
-        self.apps.retain(|app| label(app, STACK_LABEL) == Some(name));
-        self.apps
+    /// Lists those of one stack.
+    pub fn path_of(stack: &str) -> String {
+        // Marathon: in a selector, any character may follow a backslash.
+        let value: String = stack.chars().flat_map(|character| ['\\', character]).collect();
+        format!("{}{}", StackApps::PATH, crate::escape(&format!("=={value}")))
     }
 }
 

@@ -42,7 +42,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         let record = clients.master.find_stacks(name).await?.pop().with_context(|| {
             format!("there is no stack {} that you may view; `tepui compose ls` lists them", visible(name))
         })?;
-        let apps = clients.marathon.get::<StackApps>(StackApps::PATH).await?.of_stack(name);
+        let apps = clients.marathon.get::<StackApps>(&StackApps::path_of(name)).await?.apps;
         Ok((history(&record, &apps), record.releases))
     })?;
 

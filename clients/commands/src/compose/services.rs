@@ -298,7 +298,7 @@ async fn start(
     edited: Option<&BTreeMap<String, Value>>,
 ) -> anyhow::Result<()> {
     let restarts = edited.is_some();
-    let all_apps = clients.marathon.get::<StackApps>(StackApps::PATH).await?.of_stack(&scope.stack);
+    let all_apps = clients.marathon.get::<StackApps>(&StackApps::path_of(&scope.stack)).await?.apps;
     let deployed = services.names(scope);
     let missing = scope.selected.iter().find(|name| !deployed.contains(*name));
     // Docker: it is enough that the project has containers, even of inactive profiles.

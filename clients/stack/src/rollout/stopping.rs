@@ -29,11 +29,10 @@ pub struct Workloads {
 
 impl Workloads {
     pub async fn fetch(clients: &Clients, stack: &str) -> anyhow::Result<Workloads> {
-        let (apps, jobs) = tokio::join!(
-            Box::pin(clients.marathon.get::<StackApps>(StackApps::PATH)),
-            Box::pin(all_jobs(clients))
-        );
-        let (apps, mut jobs) = (apps?.of_stack(stack), jobs?);
+        let path = StackApps::path_of(stack);
+        let (apps, jobs) =
+            tokio::join!(Box::pin(clients.marathon.get::<StackApps>(&path)), Box::pin(all_jobs(clients)));
+        let (apps, mut jobs) = (apps?.apps, jobs?);
         jobs.retain(|job| job["labels"][LABEL] == stack);
         Ok(Workloads { apps, jobs })
     }

@@ -75,7 +75,7 @@ pub async fn urls(request: &PageRequest, stack: &str) -> Result<Vec<UrlRow>, Req
 
 /// The apps of a stack with their instances.
 pub async fn apps(request: &PageRequest, stack: &str) -> Result<Vec<WithJson<App>>, RequestError> {
-    Ok(request.marathon()?.get::<WithJson<StackApps>>(StackApps::PATH).await?.typed.of_stack(stack))
+    Ok(request.marathon()?.get::<WithJson<StackApps>>(&StackApps::path_of(stack)).await?.typed.apps)
 }
 
 /// One row for each port that an app publishes, with the hosts that serve it.
