@@ -11,47 +11,78 @@ use model::overview::{
     UNKNOWN_STATE,
 };
 
-use crate::logic::view::problem_kind;
+use crate::logic::view::{TaskCounts, problem_kind};
 use crate::logic::{AppState, Goal, PathId, View};
 
 /// Maximum number of apps in the current step of a deployment.
 const MAX_ACTIONS: usize = 10;
 
-fn needs_attention(app: &AppRow) -> bool {
-    app.state == UNKNOWN_STATE || problem_kind(&app.state).is_some()
-}
-
-/// Whether an app is in a state of a query: `attention`, `deploying`, the name of a state, or empty for all.
 const STOPPING: &str = "stopping";
 
-fn has_state(app: &AppRow, state: &str) -> bool {
-    match state {
-        "" => true,
-        "attention" => needs_attention(app),
-        "deploying" => app.is_deploying,
-        name => app.state == name,
+/// What the sums and filters need of an app. Only the apps on the requested page get an [`AppRow`].
+struct Entry<'a> {
+    id: &'a PathId,
+    app: &'a AppState,
+    goal: &'a Goal,
+    counts: TaskCounts,
+    state: &'static str,
+    /// The wanted number.
+    instances: usize,
+    /// Without the instances on silent agents.
+    running: usize,
+}
+
+impl Entry<'_> {
+    fn stack(&self) -> &str {
+        self.goal.spec.labels.get(STACK_LABEL).map_or("", String::as_str)
+    }
+
+    fn image(&self) -> String {
+        self.goal.spec.images().collect::<Vec<_>>().join(", ")
+    }
+
+    fn is_deploying(&self) -> bool {
+        self.app.record.rollout.is_some()
+    }
+
+    fn needs_attention(&self) -> bool {
+        self.state == UNKNOWN_STATE || problem_kind(self.state).is_some()
+    }
+
+    /// Whether it is in a state of a query: `attention`, `deploying`, the name of a state, or empty for all.
+    fn has_state(&self, state: &str) -> bool {
+        match state {
+            "" => true,
+            "attention" => self.needs_attention(),
+            "deploying" => self.is_deploying(),
+            name => self.state == name,
+        }
+    }
+
+    fn matches(&self, query: &ListQuery) -> bool {
+        self.has_state(&query.state)
+            && (query.stack.is_empty() || query.has_stack(self.stack()))
+            && query.matches(|| format!("{}\n{}\n{}", self.id, self.image(), self.state))
     }
 }
 
 /// Instances that have succeeded and aren't restarted are not counted, since they are not expected to run.
-fn count_by_stack(view: &View, apps: &[&AppRow]) -> BTreeMap<String, StackCounts> {
+fn count_by_stack(view: &View, entries: &[&Entry<'_>]) -> BTreeMap<String, StackCounts> {
     let mut stacks = BTreeMap::<String, StackCounts>::new();
-    for app in apps {
-        let counts = stacks.entry(app.stack.clone()).or_default();
+    for entry in entries {
+        let counts = stacks.entry(entry.stack().to_owned()).or_default();
         counts.all += 1;
-        counts.attention += usize::from(needs_attention(app));
-        counts.suspended += usize::from(app.state == "suspended");
-        if app.state == STOPPING {
-            counts.stopping += view.counted_instances(&PathId::new(&app.id)).count();
+        counts.attention += usize::from(entry.needs_attention());
+        counts.suspended += usize::from(entry.state == "suspended");
+        if entry.state == STOPPING {
+            counts.stopping += view.counted_instances(entry.id).count();
         } else {
-            counts.deploying += usize::from(app.is_deploying);
+            counts.deploying += usize::from(entry.is_deploying());
         }
 
-        let succeeded =
-            view.run_spec(&PathId::new(&app.id)).map_or(0, |(state, _)| state.record.exits.succeeded());
-        let instances = app.instances.saturating_sub(succeeded);
+        let instances = entry.instances.saturating_sub(entry.app.record.exits.succeeded());
         counts.instances += instances;
-        counts.running += app.running.min(instances);
+        counts.running += entry.running.min(instances);
     }
     stacks
 }
@@ -66,33 +97,40 @@ impl View {
         id: Option<&PathId>,
         silent: &BTreeSet<String>,
     ) -> Apps {
-        let apps = self.run_specs_below(&PathId::root()).filter(|(app, ..)| id.is_none_or(|id| id == *app));
-        let rows: Vec<AppRow> = apps.map(|(id, app, goal)| self.row(now, id, app, goal, silent)).collect();
-        let count = |state: &str| rows.iter().filter(|app| has_state(app, state)).count();
+        let entries: Vec<Entry<'_>> = match id {
+            Some(id) => {
+                let found = self.run_spec(id).into_iter();
+                found
+                    .map(|(app, goal)| self.entry((id, app, goal), self.task_counts(now, id), now, silent))
+                    .collect()
+            }
+            None => {
+                let all = self.run_specs_with_instances().map(|(id, app, goal, instances)| {
+                    self.entry((id, app, goal), self.count_tasks(now, id, instances.into_iter()), now, silent)
+                });
+                all.collect()
+            }
+        };
+        let count = |state: &str| entries.iter().filter(|entry| entry.has_state(state)).count();
 
-        let search_text = |app: &AppRow| format!("{}\n{}\n{}", app.id, app.image, app.state);
-        let found =
-            rows.iter().filter(|app| has_state(app, &query.state) && query.matches(|| search_text(app)));
-        let mut found: Vec<&AppRow> = found.filter(|app| query.has_stack(&app.stack)).collect();
+        let mut found: Vec<&Entry<'_>> = entries.iter().filter(|entry| entry.matches(query)).collect();
         if query.state == "attention" {
             // Apps without running instances come first, since clients may request the first rows only.
-            found.sort_by_key(|app| app.running > 0);
+            found.sort_by_key(|entry| entry.running > 0);
         }
 
         let (offset, shown) = query.page(&found);
-        let shown = shown
-            .iter()
-            .map(|app| AppRow { headline: self.row_headline(now, app, silent), ..(*app).clone() });
+        let shown = shown.iter().map(|entry| self.row(now, entry, silent));
         Apps {
             framework_id: self.framework.as_ref().map(ToString::to_string),
             counts: AppCounts {
-                all: rows.len(),
+                all: entries.len(),
                 attention: count("attention"),
                 deploying: count("deploying"),
                 suspended: count("suspended"),
             },
-            instances: rows.iter().map(|app| app.instances).sum(),
-            running: rows.iter().map(|app| app.running.min(app.instances)).sum(),
+            instances: entries.iter().map(|entry| entry.instances).sum(),
+            running: entries.iter().map(|entry| entry.running.min(entry.instances)).sum(),
             found: found.len(),
             offset,
             apps: shown.collect(),
@@ -111,63 +149,69 @@ impl View {
     }
 
     /// The sentence beside an app whose state is unknown, that needs attention, or that pulls images; empty for others.
-    fn row_headline(&self, now: Moment, app: &AppRow, silent: &BTreeSet<String>) -> String {
-        let id = PathId::new(&app.id);
-        if app.state == UNKNOWN_STATE {
-            self.describe_silence(&id, silent)
-        } else if needs_attention(app) || self.pull_summary(&id).is_some() {
-            self.explanation(now, &id, false).headline
+    fn row_headline(&self, now: Moment, entry: &Entry<'_>, silent: &BTreeSet<String>) -> String {
+        if entry.state == UNKNOWN_STATE {
+            self.describe_silence(entry.id, silent)
+        } else if entry.needs_attention() || self.pull_summary(entry.id).is_some() {
+            self.explanation(now, entry.id, false).headline
         } else {
             String::new()
         }
     }
 
-    fn row(
+    fn entry<'a>(
         &self,
+        (id, app, goal): (&'a PathId, &'a AppState, &'a Goal),
+        counts: TaskCounts,
         now: Moment,
-        id: &PathId,
-        app: &AppState,
-        goal: &Goal,
         silent: &BTreeSet<String>,
-    ) -> AppRow {
-        let (counts, spec) = (self.task_counts(now, id), &goal.spec);
-        let instances = goal.count.number().unwrap_or(app.agents);
-        let (waiting, since) = app.missing.unwrap_or((0, now));
-        let (delay, is_deploying) = (app.backoff.until.since(now), app.record.rollout.is_some());
-        let lost = self.count_lost_residents(id, spec);
-
-        // Instances on silent agents don't count as running.
+    ) -> Entry<'a> {
         let on_silent_agents = self.silent_hosts(id, silent).len();
         let state = match self.app_state(now, id, app, goal, &counts) {
             "running" | "healthy" if on_silent_agents > 0 => UNKNOWN_STATE,
             "deploying" if goal.count.number() == Some(0) => STOPPING,
             state => state,
         };
+        Entry {
+            id,
+            app,
+            goal,
+            counts,
+            state,
+            instances: goal.count.number().unwrap_or(app.agents) as usize,
+            running: (counts.tasks_running as usize).saturating_sub(on_silent_agents),
+        }
+    }
+
+    fn row(&self, now: Moment, entry: &Entry<'_>, silent: &BTreeSet<String>) -> AppRow {
+        let Entry { id, app, goal, counts, .. } = *entry;
+        let spec = &goal.spec;
+        let (waiting, since) = app.missing.unwrap_or((0, now));
 
         AppRow {
             id: id.to_string(),
-            stack: spec.labels.get(STACK_LABEL).cloned().unwrap_or_default(),
+            stack: entry.stack().to_owned(),
             named_volumes: spec
                 .external_volumes()
-                .flat_map(|volume| of_replicas(&volume.name, id.as_str(), instances))
+                .flat_map(|volume| of_replicas(&volume.name, id.as_str(), entry.instances as u32))
                 .collect(),
             is_pod: spec.is_pod(),
-            state: state.to_owned(),
-            is_deploying,
+            state: entry.state.to_owned(),
+            is_deploying: entry.is_deploying(),
             is_crash_looping: app.is_crash_looping(now),
             restarts: app.restarts.count as usize,
-            instances: instances as usize,
+            instances: entry.instances,
             staged: counts.tasks_staged as usize,
-            running: (counts.tasks_running as usize).saturating_sub(on_silent_agents),
+            running: entry.running,
             unhealthy: counts.tasks_unhealthy as usize,
-            waiting: waiting as usize + lost,
+            waiting: waiting as usize + self.count_lost_residents(id, spec),
             since: since.wall.as_secs_f64(),
-            delay: delay.as_secs(),
+            delay: app.backoff.until.since(now).as_secs(),
             cpus: spec.cpus.as_f64(),
             mem: spec.mem.as_f64(),
-            image: spec.images().collect::<Vec<_>>().join(", "),
+            image: entry.image(),
             version: goal.version.to_string(),
-            headline: String::new(),
+            headline: self.row_headline(now, entry, silent),
         }
     }
 

@@ -107,8 +107,9 @@ impl View {
     }
 
     /// The problem of an app whose instance runs without the setup of its `post_start` hooks.
-    fn hook_problem(&self, id: &PathId) -> Option<Problem> {
-        let why = self.counted_instances(id).find_map(|(_, instance)| match &instance.post_start {
+    fn hook_problem(id: &PathId, instances: &[&InstanceState]) -> Option<Problem> {
+        let mut counted = instances.iter().filter(|instance| !instance.is_given_up());
+        let why = counted.find_map(|instance| match &instance.post_start {
             Some(PostStart::Failed(why)) => Some(why),
             _ => None,
         })?;
@@ -165,7 +166,7 @@ impl View {
         let mut problems = Vec::new();
         let mut unsuspended_apps = 0;
         let mut has_failures = false;
-        for (id, app, goal) in self.run_specs_below(&PathId::root()) {
+        for (id, app, goal, instances) in self.run_specs_with_instances() {
             if self.is_held(id) {
                 continue;
             }
@@ -176,15 +177,16 @@ impl View {
                 continue;
             }
 
-            let state = self.app_state(now, id, app, goal, &self.task_counts(now, id));
+            let counts = self.count_tasks(now, id, instances.iter().copied());
+            let state = self.app_state(now, id, app, goal, &counts);
             if matches!(state, "finished" | "failed") {
                 problems.extend(exit_problem(id, app, &goal.spec));
                 continue;
             }
 
             // There is no grace period: requests fail while the only instance starts, too.
-            let is_down = goal.count.number() != Some(0)
-                && !self.instances_of(id).any(|(_, instance)| instance.can_serve());
+            let is_down =
+                goal.count.number() != Some(0) && !instances.iter().any(|instance| instance.can_serve());
             let is_overdue = app.record.rollout.is_some() && now.since(app.rollout_began) > DEPLOYMENT_TIME;
             let failure = problem_kind(state);
             unsuspended_apps += usize::from(goal.count.number() != Some(0));
@@ -193,7 +195,9 @@ impl View {
             let (kind, prefix) = match failure {
                 _ if is_down => (ProblemKind::AppDown, "down: "),
                 Some(kind) => (kind, ""),
-                None if self.has_overdue_port(id) => {
+                None if instances.iter().any(|instance| instance.awaits_ports())
+                    && self.has_overdue_port(id) =>
+                {
                     (ProblemKind::DeploymentStuck, "its update has failed: ")
                 }
                 None if is_overdue => {
@@ -203,7 +207,7 @@ impl View {
                     problems.extend(
                         self.move_problem(id, &goal.spec)
                             .or_else(|| rollback_problem(id, app))
-                            .or_else(|| self.hook_problem(id))
+                            .or_else(|| Self::hook_problem(id, &instances))
                             .or_else(|| oom_problem(now, id, app, goal)),
                     );
                     continue;

@@ -58,6 +58,22 @@ impl View {
         apps.filter_map(|(id, app)| Some((id, app, app.record.desired.as_ref()?)))
     }
 
+    /// All apps and pods, each with its [instances](View::instances_of). One pass is much cheaper than a lookup for each.
+    pub fn run_specs_with_instances(
+        &self,
+    ) -> impl Iterator<Item = (&PathId, &Arc<AppState>, &Goal, Vec<&InstanceState>)> {
+        let mut rest = self.instances.iter().peekable();
+        self.run_specs_below(&PathId::root()).map(move |(id, app, goal)| {
+            let mut instances = Vec::new();
+            while let Some((key, instance)) = rest.next_if(|(key, _)| key.app <= *id) {
+                if key.app == *id && instance.record.stand_in.is_none() {
+                    instances.push(&**instance);
+                }
+            }
+            (id, app, goal, instances)
+        })
+    }
+
     /// All apps below a group that aren't deleted, with their goals.
     pub fn apps_below<'a>(
         &'a self,

@@ -69,7 +69,16 @@ impl InstanceState {
 
 impl View {
     pub fn task_counts(&self, now: Moment, app: &PathId) -> TaskCounts {
-        let instances = self.instances_of(app).map(|(_, instance)| &**instance);
+        self.count_tasks(now, app, self.instances_of(app).map(|(_, instance)| &**instance))
+    }
+
+    /// Like [`View::task_counts`], with the app's instances at hand.
+    pub fn count_tasks<'a>(
+        &self,
+        now: Moment,
+        app: &PathId,
+        instances: impl Iterator<Item = &'a InstanceState>,
+    ) -> TaskCounts {
         let mut counts = TaskCounts::of(instances.filter(|instance| instance.is_shown(now)));
         counts.tasks_running += self.survivors.count(app);
         counts

@@ -13,6 +13,7 @@ use client::delegated::RequestError;
 use http::StatusCode;
 use model::overview::{ALL_STACKS, Amounts, AppRow, Apps, Cluster, FilledAgent, Jobs, Task};
 use model::problems::Problem;
+use tokio::sync::oneshot;
 
 use super::app_problems::AppProblems;
 use super::app_state::{self, ticks};
@@ -114,17 +115,28 @@ async fn jobs(request: &PageRequest) -> Option<Result<Jobs, RequestError>> {
 }
 
 pub async fn show(request: PageRequest) -> Response {
-    let (apps, jobs) = tokio::join!(apps(&request), jobs(&request));
-    let problem = match &apps {
-        Some(Ok(apps)) => apps.problem.clone(),
-        _ => None,
+    let (report_outage, outage) = oneshot::channel();
+    let of_schedulers = async {
+        let (apps, jobs) = tokio::join!(apps(&request), jobs(&request));
+        let problem = apps.iter().flatten().find_map(|apps| apps.problem.clone());
+        if problem.is_some() {
+            _ = report_outage.send(());
+        }
+        (apps, jobs, problem)
     };
 
-    // If Marathon can't reach the master, it will probably not answer here either.
-    let timeout = if problem.is_none() { REQUEST_TIMEOUT } else { SHORT_TIMEOUT };
     let master = request.master();
-    let (cluster, problems) =
-        tokio::join!(master.get_within::<Cluster>("/overview", timeout), problems::load(&request, timeout));
+    let read = async |timeout| {
+        tokio::join!(master.get_within::<Cluster>("/overview", timeout), problems::load(&request, timeout))
+    };
+    // If Marathon can't reach the master, it will probably not answer here either.
+    let of_master = async {
+        tokio::select! {
+            answers = Box::pin(read(REQUEST_TIMEOUT)) => answers,
+            Ok(()) = outage => Box::pin(read(SHORT_TIMEOUT)).await,
+        }
+    };
+    let ((apps, jobs, problem), (cluster, problems)) = tokio::join!(of_schedulers, of_master);
 
     match cluster {
         Ok(cluster) => {
