@@ -73,7 +73,7 @@ const failToRollBack = async page => {
   await page.goto(`${gateway}/ui/rollback/shop?release=2`);
   for (const attempt of ["first", "second"]) {
     await open(page, "form.acts button");
-    assert.match(await outcome(page), /Not finished[^]*the rollback to release 2 has failed/, attempt);
+    assert.match(await outcome(page), /Failed[^]*the rollback to release 2 has failed/, attempt);
     await open(page, "text=Try again");
   }
 
@@ -115,7 +115,7 @@ const restoreBadData = async page => {
   await open(page, "#backup-rows tr a:text-is('Restore')");
   await open(page, "text=Replace the live data instead");
   await confirmWith(page, "/shop/notes");
-  assert.match(await outcome(page), /Not finished[^]*its apps don't work/);
+  assert.match(await outcome(page), /Failed[^]*its apps don't work/);
 
   await open(page, "a:text-is('Undo the restore')");
   await check(page, "undo");
@@ -133,7 +133,7 @@ const resumePartialRestore = async page => {
   await page.getByRole("checkbox", { name: /two times/ }).check();
   await shell("tepui exec web touch /files/breaks-one");
   await confirmWith(page, "shop");
-  assert.match(await outcome(page), /Not finished[^]*is unfinished/);
+  assert.match(await outcome(page), /Failed[^]*is unfinished/);
 
   await shell("tepui run -v /shop/files:/files --mem=32 tepui.internal/shop/base:1 rm /files/breaks-one");
   await page.goto(`${gateway}/ui/stack/shop`);
@@ -141,6 +141,16 @@ const resumePartialRestore = async page => {
   await confirmWith(page, "shop");
   assert.match(await outcome(page), /Done shop: restored to/);
   assert.equal(await data(), "damaged later");
+};
+
+/** A restore that has failed can be given up, so that the stack takes other changes. @param {Page} page */
+const abandonRestore = async page => {
+  await shell("tepui exec web touch /files/breaks-one && ! tepui compose -p shop restore latest --partial --yes");
+  await page.goto(`${gateway}/ui/stack/shop`);
+  await open(page, "a:text-is('Give it up')");
+  await open(page, "form.form button");
+  assert.match(await outcome(page), /Done \/shop\/data has the restored data/);
+  await shell("tepui run -v /shop/files:/files --mem=32 tepui.internal/shop/base:1 rm /files/breaks-one && tepui compose -p shop restart");
 };
 
 /** Returns the stack to its last moment, whose data is `name`, and back. @param {Page} page @param {string} name */
@@ -206,7 +216,7 @@ const refuseViewer = async (page, activity, restoreForm) => {
   assert.notEqual(await page.locator("#backup-rows tr").count(), 0);
 
   const current = restoreForm.replace(/&copy=[^&]*/, "");
-  const paths = ["rollback/shop", "moments/shop", "restore-stack/shop?undo=1", "backups?volume=/shop/data"];
+  const paths = ["rollback/shop", "moments/shop", "restore-stack/shop?undo=1", "abandon-restore/shop", "backups?volume=/shop/data"];
   for (const url of [...paths.map(path => `${gateway}/ui/${path}`), current, `${current}&replace=1`]) {
     const body = "release=2&name=/shop/data";
     assert.equal(await page.evaluate(async ([url, body]) => (await fetch(url, { method: "POST", body })).status, [url, body]), 403, url);
@@ -228,6 +238,7 @@ withBrowser(folder, ["--no-proxy-server"], async (/** @type {(options: object) =
   await failToRollBack(page);
   await shell("tepui exec web rm /data/breaks-two");
   await resumePartialRestore(page);
+  await abandonRestore(page);
   await restoreBadData(page);
 
   await refuseViewer(await signIn(newPage, gateway, viewerToken), activity, form);

@@ -169,6 +169,14 @@ const administer = async page => {
   await page.selectOption("[name=role]", "edit");
   await open(page, "form.form button");
   assert.match(await page.innerText("tr:has-text('pipeline')"), /edit \/shop/);
+
+  await shell("tepui team update shop --add=pipeline --force --yes");
+  await open(page, "tr:has-text('pipeline') a:text-is('Change')");
+  await page.selectOption("[name=role]", "view");
+  await open(page, "form.form button");
+  assert.match(await page.innerText("main"), /would keep edit at \/shop, as a member of the team shop/);
+
+  await go(page, "users");
   await open(page, "tr:has-text('pipeline') a:text-is('Remove')");
   await open(page, "form.form button");
   assert.doesNotMatch(await shell("tepui access list"), /pipeline/);

@@ -122,6 +122,10 @@ pub fn pages(settings: ConsoleSettings) -> Pages {
         .route("/ui/teams", get(pages::teams::list))
         .route("/ui/team/{name}", get(pages::teams::show))
         .route("/ui/users", get(pages::tokens::users))
+        .route(
+            "/ui/abandon-restore/{name}",
+            get(pages::stack_restore::show_abandon).post(pages::stack_restore::abandon),
+        )
         .route("/ui/role/{name}", get(pages::user_forms::role).post(pages::user_forms::change_role))
         .route("/ui/remove-user/{name}", get(pages::user_forms::removal).post(pages::user_forms::remove))
         .route("/ui/schedule", get(pages::schedule_form::show).post(pages::schedule_form::submit))

@@ -1,4 +1,5 @@
 //! `/ui/restore-stack/{name}`: what `tepui compose restore` does with `?moment=ID` or `?undo=1`, after a preview.
+//! `/ui/abandon-restore/{name}` is its `--abandon`.
 
 use anyhow::ensure;
 use askama::Template;
@@ -13,6 +14,7 @@ use stack::rollout::record::Lease;
 use stack::rollout::restore::{ReleaseChoice, Request, Restorer, Target};
 use wire::query::Query;
 
+use super::short_form::ShortForm;
 use super::stack_details::require_editor;
 use super::{encode, link, moments_link, stack_link};
 use crate::activities::{About, Gate, Refusal};
@@ -35,6 +37,10 @@ pub fn undo_link(stack: &str) -> String {
 
 pub fn resume_link(stack: &str, restore: &StackRestore) -> String {
     if restore.is_undo { undo_link(stack) } else { moment_link(stack, &restore.moment, false) }
+}
+
+pub fn abandon_link(stack: &str) -> String {
+    format!("/ui/abandon-restore/{}", encode(stack))
 }
 
 /// What the query asks for, if the user may restore the stack.
@@ -180,6 +186,63 @@ async fn run(restorer: &Restorer<'_>, order: &Order, gate: Gate) -> anyhow::Resu
         Ok(StackChange::Finish { is_success: true, message })
     };
     // A download takes as long as it needs.
+    lease.guard(Box::pin(work), std::future::pending::<()>()).await?;
+    Ok(result)
+}
+
+fn abandon_form(name: &str) -> ShortForm {
+    let summary = "Each volume keeps the data that it has now, which may be of two times. Stopped services stay stopped, \
+                   and you can start or deploy the stack again.";
+    ShortForm {
+        nav_item: NavItem::Stacks,
+        title: format!("Give up the restore of {name}?"),
+        summary: summary.to_owned(),
+        inputs: Vec::new(),
+        submit: "Give up the restore",
+        back: "/ui/stacks",
+    }
+}
+
+pub async fn show_abandon(request: PageRequest, Path(name): Path<String>) -> Response {
+    match require_editor(&request, &name).await {
+        Ok(()) => abandon_form(&name).show(&request, &Query::parse(""), None).await,
+        Err(why) => error_page(&request, NavItem::Stacks, "form", &why),
+    }
+}
+
+pub async fn abandon(request: PageRequest, Path(name): Path<String>) -> Response {
+    let start = async {
+        require_editor(&request, &name).await?;
+        let about = About {
+            title: format!("End of the restore of {name}"),
+            nav_item: NavItem::Stacks,
+            owner: request.logins.name.clone(),
+            back: stack_link(&name),
+            again: abandon_link(&name),
+        };
+
+        let servers = UserServers::of(&request)?;
+        let stack = name.clone();
+        let work = async move |gate| {
+            servers.with_restorer(&stack, async |restorer: &Restorer<'_>| give_up(restorer, gate).await).await
+        };
+        request.console.activities.start(about, work).await
+    };
+    match Box::pin(start).await {
+        Ok(activity) => go_to(&activity),
+        Err(why) => abandon_form(&name).show(&request, &Query::parse(""), Some(why)).await,
+    }
+}
+
+async fn give_up(restorer: &Restorer<'_>, gate: Gate) -> anyhow::Result<String> {
+    let lease = Lease::new(&restorer.clients.master, restorer.name)?;
+    let mut result = String::new();
+    let work = async {
+        lease.try_acquire_for_restore().await?;
+        gate.open();
+        result = Box::pin(restorer.abandon(&lease)).await?.replace('\n', ". ");
+        Ok(StackChange::Release)
+    };
     lease.guard(Box::pin(work), std::future::pending::<()>()).await?;
     Ok(result)
 }

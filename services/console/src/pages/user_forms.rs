@@ -5,7 +5,8 @@ use axum::response::Response;
 use bytes::Bytes;
 use client::tokens::JOIN_TOKENS;
 use http::Method;
-use security::access::{self, AccessChange, AccessRecord, Grant, Who};
+use model::text::shell_word;
+use security::access::{self, AccessChange, AccessRecord, Grant, Role, Who};
 use serde_json::json;
 use wire::query::{Query, encode};
 
@@ -60,6 +61,20 @@ pub async fn role(request: PageRequest, Path(name): Path<String>) -> Response {
     role_form(&name).show(&request, &Query::parse(&values), None).await
 }
 
+/// A team that gives a user more than `role` at a path, so that the user's own role there has no effect.
+fn find_higher_team_role<'a>(
+    record: &'a AccessRecord,
+    name: &str,
+    role: Option<Role>,
+    path: &access::Path,
+) -> Option<(&'a str, &'a Grant)> {
+    record.rows.iter().find_map(|grant| {
+        let Who::Team(team) = &grant.who else { return None };
+        let is_higher = Some(grant.role) > role && grant.path.covers(path);
+        (is_higher && record.teams.get(team)?.contains(name)).then_some((team.as_str(), grant))
+    })
+}
+
 pub async fn change_role(request: PageRequest, Path(name): Path<String>, body: Bytes) -> Response {
     let values = Query::parse(&String::from_utf8_lossy(&body));
     let change = async {
@@ -67,9 +82,23 @@ pub async fn change_role(request: PageRequest, Path(name): Path<String>, body: B
         let path = value("path").ok_or_else(|| invalid("the path is empty; the whole cluster is /"))?;
         let path = access::Path::parse(path).map_err(invalid)?;
 
+        let role: Option<Role> = value("role").map(str::parse).transpose().map_err(invalid)?;
+        let record: AccessRecord = request.master().get("/access").await?;
         let who = Who::Name(name.clone());
-        let change = match value("role") {
-            Some(role) => AccessChange::Grant(Grant { who, role: role.parse().map_err(invalid)?, path }),
+        let is_revocation =
+            role.is_none() && record.rows.iter().any(|grant| grant.who == who && grant.path == path);
+        if !is_revocation && let Some((team, grant)) = find_higher_team_role(&record, &name, role, &path) {
+            return Err(invalid(format!(
+                "{name} would keep {} at {}, as a member of the team {team}. First end that with `tepui team update {team} \
+                 --remove={}`",
+                grant.role,
+                grant.path,
+                shell_word(&name)
+            )));
+        }
+
+        let change = match role {
+            Some(role) => AccessChange::Grant(Grant { who, role, path }),
             None => AccessChange::Revoke { who, path },
         };
         request.master().change(Method::POST, "/access", Some(&json!(change))).await
