@@ -4,6 +4,7 @@ mod access;
 mod bad_drivers;
 mod compared;
 mod executors;
+mod logs;
 mod rate_limits;
 mod raw;
 

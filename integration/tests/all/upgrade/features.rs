@@ -28,6 +28,7 @@ const FEATURES: &[Feature] = &[
     Feature { set_up: |_| {}, check: check_status },
     Feature { set_up: |_| {}, check: check_apply },
     Feature { set_up: write_relay, check: check_deploys },
+    Feature { set_up: deploy_gallery, check: check_mounted_directory },
     Feature { set_up: |_| {}, check: check_jobs },
     Feature { set_up: set_backup_target, check: check_volume_backup },
     Feature { set_up: deploy_moving_stack, check: check_volume_move },
@@ -97,6 +98,30 @@ fn check_deploys(cluster: &Cluster<'_>) {
 
     cluster.run(&format!("EDITION=second {creator} compose {project} down --volumes"));
     assert!(!cluster.run("tepui app list").contains(&name), "{name} is still deployed");
+}
+
+/// It mounts so many files that they become an image.
+fn deploy_gallery(cluster: &Cluster<'_>) {
+    let compose_file = "services:
+  app:
+    image: IMAGE
+    command: sleep 9999
+    volumes: [./pictures:/pictures:ro]";
+    write_project(cluster, "gallery", compose_file);
+    cluster
+        .run("mkdir gallery/pictures && for name in $(seq 300); do echo $name >gallery/pictures/$name; done");
+    cluster.run("tepui apply -f gallery");
+}
+
+/// One CLI deploys an edit of a directory, and the other finds nothing to do. They swap at each step.
+fn check_mounted_directory(cluster: &Cluster<'_>) {
+    let mut clis = [released_binary(), binary()].map(|path| path.display().to_string());
+    clis.rotate_left(cluster.step % 2);
+    let [editor, follower] = &clis;
+
+    cluster.run(&format!("echo step {} >gallery/pictures/1 && {editor} apply -f gallery", cluster.step));
+    assert_eq!(cluster.run(&format!("{follower} apply -f gallery")), "gallery: up to date");
+    assert_eq!(cluster.run("tepui exec /gallery/app cat /pictures/1"), format!("step {}", cluster.step));
 }
 
 /// The history and the audit search include what both versions have recorded: the first apply, and one for each step.
