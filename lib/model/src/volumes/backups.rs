@@ -244,6 +244,9 @@ pub struct History {
     /// When the volume was found [reverted](super::marks), in milliseconds. The last backup before each doesn't expire.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reverts: Vec<u64>,
+    /// The id of the stack's moment to which its last backup belongs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub moment: Option<String>,
     /// Set if it can't share a pause with the other volumes of its stack.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub own_pause: Option<OwnPause>,

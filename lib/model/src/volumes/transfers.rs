@@ -225,6 +225,9 @@ pub struct Member {
     /// Set for the volumes of a stack.
     #[serde(default)]
     pub moment: Option<StackMoment>,
+    /// The last moments of the stack's volumes in other sets. They don't expire, so one stays complete while a host is down.
+    #[serde(default)]
+    pub kept_moments: Vec<String>,
 }
 
 /// The backups of a stack's volumes that belong together. Each host adds a set, once the one before has thawed.

@@ -243,6 +243,7 @@ fn on_ended(state: &mut State, members: Vec<Member>, error: Option<&String>) {
         history.is_replaced &= member.is_idle;
         if error.is_none() {
             history.was_idle = member.is_idle;
+            history.moment = member.moment.as_ref().map(|moment| moment.id.clone());
             history.is_foreign = false;
             history.is_given_up = false;
         }
@@ -290,7 +291,8 @@ fn add_found(state: &mut State, found: BackupStatus) {
         if is_new && found.volume.path().is_some() {
             await_restore(state, &found);
         }
-        let history = History { succeeded, was_idle, is_foreign, predecessor, ..stored };
+        let moment = found.history.moment.clone();
+        let history = History { succeeded, was_idle, is_foreign, predecessor, moment, ..stored };
         put(state, BackupEntry::Status(BackupStatus { history, ..found }));
     }
 }

@@ -3,7 +3,7 @@
 //! Sets are frozen one after the other, dependencies first, so that each row of a database has its file. A set consists of
 //! groups, the volumes that workloads tie together. Those get a pause each if a common one fails.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::stacks::StackRecord;
 use model::volumes::backups::Schedule;
@@ -118,7 +118,24 @@ impl VolumeTable {
             }
             sets.push(BackupSet { agent: agent.clone(), groups: vec![members] });
         }
+
+        for set in &mut sets {
+            let kept = self.last_moments_beside(stack, set);
+            set.groups.iter_mut().flatten().for_each(|member| member.kept_moments.clone_from(&kept));
+        }
         sets
+    }
+
+    /// The moment of the last backup of each volume that a stack has outside a set.
+    fn last_moments_beside(&self, stack: &StackRecord, set: &BackupSet) -> Vec<String> {
+        let is_beside =
+            |path: &str| stack.has_volume(path) && set.members().all(|member| member.volume.name != path);
+        let mut statuses = Vec::from_iter(self.statuses().filter(|status| is_beside(&status.volume.name)));
+        statuses.sort_by_key(|status| status.history.succeeded);
+
+        let newest: BTreeMap<_, _> =
+            statuses.iter().map(|status| (&status.volume, &status.history.moment)).collect();
+        newest.into_values().flatten().cloned().collect()
     }
 
     /// Whether a volume of the stack with this schedule belongs to the moment.

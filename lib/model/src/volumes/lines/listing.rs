@@ -170,6 +170,7 @@ impl<'a> Listing<'a> {
                 let history = History {
                     succeeded: Some(backup.time_ms / 1000),
                     was_idle: *is_idle,
+                    moment: backup.moment.as_ref().map(|moment| moment.id.clone()),
                     predecessor: former_names.iter().find(|name| names.contains(name)).cloned(),
                     ..History::default()
                 };
@@ -301,7 +302,11 @@ impl<'a> Listing<'a> {
         });
         let retention =
             Retention { last: schedule.keep as usize, daily: schedule.keep_daily as usize, within_ms: 0 };
-        self.expired_among(history, retention, now_ms)
+        let mut expired = self.expired_among(history, retention, now_ms);
+        expired.retain(|snapshot| {
+            snapshot.backup.moment.as_ref().is_none_or(|moment| !member.kept_moments.contains(&moment.id))
+        });
+        expired
     }
 
     /// The id of the complete backup with the newest data up to a time.

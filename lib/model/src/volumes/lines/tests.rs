@@ -482,3 +482,23 @@ fn the_last_backup_before_a_revert_does_not_expire() {
         assert_eq!(Vec::from_iter(expired.iter().map(|snapshot| snapshot.backup.time_ms)), expected);
     }
 }
+
+#[test]
+fn the_last_moment_of_another_volume_does_not_expire() {
+    let snapshots = [10_u64, 20, 30].map(|time_ms| {
+        let moment =
+            Some(crate::volumes::transfers::StackMoment { id: time_ms.to_string(), ..Default::default() });
+        let (copy, job) = ("a".to_owned(), SCHEDULED_JOB.to_owned());
+        let backup = Backup { id: time_ms.to_string(), time_ms, copy, job, moment, ..Backup::default() };
+        Snapshot { backup, volume: Some(volume(0)), ..Snapshot::default() }
+    });
+    let listing = Listing::new(REPOSITORY, None, snapshots.into());
+    let schedule = Some(Schedule { keep: 1, ..Schedule::default() });
+    let kept_moments = vec!["10".to_owned()];
+    let member =
+        Member { volume: volume(0), copy: "a".to_owned(), schedule, kept_moments, ..Member::default() };
+
+    let expired = listing.expired_of(&member, 50);
+
+    assert_eq!(Vec::from_iter(expired.iter().map(|snapshot| snapshot.backup.time_ms)), [20]);
+}
