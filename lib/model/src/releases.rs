@@ -78,7 +78,7 @@ pub struct NewRelease {
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ReleaseList {
-    /// By stack, newest first, without those of deleted stacks.
+    /// By stack, newest first, and of deleted stacks only those that a backup names.
     pub releases: Vec<ReleaseUses>,
 }
 

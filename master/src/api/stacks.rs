@@ -59,6 +59,7 @@ fn summarize(StackRequest { name, change, .. }: &StackRequest) -> String {
                 restore.release.number
             );
         }
+        StackChange::RecordStep(step) => return format!("the stack /{name}: {step:.200}"),
         StackChange::KeepRestore(None) => "give up the restore of",
         StackChange::Finish { .. } | StackChange::RecordFailure(_) => "record the result of",
         StackChange::HoldRelease(_) => "hold a release of",
@@ -80,7 +81,6 @@ fn is_routine(record: Option<&StackRecord>, change: &StackChange) -> bool {
         | StackChange::AcquireForRestore { seizes: false }
         | StackChange::Renew
         | StackChange::HoldRelease(_)
-        | StackChange::RecordStep(_)
         | StackChange::Release => true,
         StackChange::Begin { .. } | StackChange::KeepRelease(_) | StackChange::Finish { .. } => has_begun,
         StackChange::KeepRestore(Some(restore)) => record
@@ -123,20 +123,18 @@ fn list_releases(view: &ClientView<'_>, name: &str) -> Response<Body> {
     let mut releases = Vec::new();
     for record in find_stacks(view, name, Action::EditApp) {
         let lease = record.lease.as_ref().filter(|lease| lease.expires > now);
-        // The releases of a deleted stack keep no images from the cleanup, until a command brings it back.
-        if record.last_result.is_none() && lease.is_none() {
-            continue;
-        }
         for summary in &record.releases {
+            // A deleted stack keeps images from the cleanup only for the restore of its backups.
+            let is_backed_up = summary.backed_up_until.is_some_and(|until| until as f64 > now);
+            if record.last_result.is_none() && lease.is_none() && !is_backed_up {
+                continue;
+            }
+
             let stored = view.whole.releases.get(&ReleaseKey::new(&record.name, summary.number));
             releases.push(ReleaseUses {
                 stack: record.name.clone(),
                 number: summary.number,
-                time: if summary.backed_up_until.is_some_and(|until| until as f64 > now) {
-                    now
-                } else {
-                    summary.time
-                },
+                time: if is_backed_up { now } else { summary.time },
                 is_held: lease.is_some_and(|lease| lease.held_release == Some(summary.number)),
                 names: stored.map(|release| release.names.clone()).unwrap_or_default(),
             });

@@ -147,7 +147,11 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
                 if is_in_place && is_deleted && request.volumes && !request.keeps_directories {
                     Box::pin(forget_directory(&clients, &lease, name)).await?;
                 }
-                if is_deleted {
+                // The restore of a backup needs the files of its release.
+                let now = jiff::Timestamp::now().as_duration().as_secs().unsigned_abs();
+                let has_backups =
+                    current.record.releases.iter().any(|release| release.backed_up_until > Some(now));
+                if is_deleted && (request.volumes || !has_backups) {
                     secrets::prune_deleted(&clients, name).await
                 } else {
                     secrets::prune(&clients, name, None).await

@@ -79,7 +79,7 @@ pub async fn prune(clients: &Clients, name: &str, applied: Option<Applied<'_>>) 
         .await
 }
 
-/// Deletes the entries of a stack that is deleted as a whole. Its releases keep none, since they may be passwords.
+/// Deletes the entries of a stack that is deleted, and has no backups. Its releases keep none, since they may be passwords.
 pub async fn prune_deleted(clients: &Clients, name: &str) -> anyhow::Result<()> {
     let unused = entries(&list(&clients.master).await?, name);
     delete_unless_deployed(clients, name, unused, None, true).await

@@ -48,10 +48,11 @@ fn top_level(stack: &str) -> &str {
     stack.split_once('/').map_or(stack, |(top, _)| top)
 }
 
-/// The rank of each release of a record. Those of a deleted stack are all spare.
+/// The rank of each release of a record. Those of a deleted stack are spare, unless a restore needs them.
 fn ranks(record: &StackRecord) -> Vec<Rank> {
     if record.last_result.is_none() {
-        return vec![Rank::Spare; record.releases.len()];
+        let rank = |summary| if is_for_restores(record, summary) { Rank::BackedUp } else { Rank::Spare };
+        return record.releases.iter().map(rank).collect();
     }
     let held = record.lease.as_ref().and_then(|lease| lease.held_release);
     let fallback =

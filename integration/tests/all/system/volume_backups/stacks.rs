@@ -32,12 +32,14 @@ fn break_shop(cluster: Cluster, uploads_agent: &str) -> Cluster {
             "depends_on": {"db": {"condition": "service_healthy"}},
         },
         "web": {
-            "image": image, "entrypoint": ["sh", "-c", WRITER], "restart": "always", "volumes": ["uploads:/uploads"],
+            "image": image, "entrypoint": ["sh", "-c", WRITER], "restart": "always",
+            "volumes": ["uploads:/uploads", "./settings:/etc/settings:ro"],
             "environment": {"VERSION": "${VERSION:-1}"}, "deploy": on(uploads_agent),
             "depends_on": {"migrate": {"condition": "service_completed_successfully"}},
         },
     });
     let project = json!({"name": "shop", "services": services, "volumes": {"zdata": {}, "uploads": {}}});
+    cluster.write("settings", "");
     cluster.write("compose.yaml", &project.to_string());
     cluster.run("tepui apply");
     wait_for_more_rows(&cluster);
@@ -140,6 +142,27 @@ fn a_stack_that_is_down_returns_without_its_files() {
     cluster.run(UNDO);
     assert!(assert_runs(&cluster, "2").is_superset(&before));
     cluster.run("VERSION=2 tepui apply");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn the_last_complete_moment_outlasts_the_retention_while_a_host_is_down() {
+    let mut cluster = break_shop(Cluster::start(Backend::Rest), "a1");
+    let moments =
+        "tepui compose restore --format=json | jq 'map(select(.Complete and .Release == 2)) | length'";
+    cluster.run("tepui volume schedule /shop --every=10s --keep=1");
+    // The master may not know yet that the newest one has ended.
+    cluster.retry(&format!("test $({moments}) -ge 2"));
+
+    cluster.agents[1] = None;
+    cluster.run("tepui agents remove a1 --force --powered_off");
+    let backups = "tepui volume backups /shop/zdata --json | jq -r '.backups[].id'";
+    for _ in 0..2 {
+        let known = cluster.run(backups);
+        cluster.retry(&format!("{backups} | grep -vxF '{known}'"));
+    }
+
+    assert_eq!(cluster.run(moments), "1");
 }
 
 #[test]
