@@ -41,7 +41,7 @@ model::flags! {
         instance: Option<String>,
         /// Restore the latest backups of all missing volumes at or below the path that is given as VOLUME.
         missing: bool,
-        /// Also restore the other named volumes that were backed up at the same moment. Their apps stop once for all.
+        /// Also restore the other named volumes that were backed up in the same pause on its host. Their apps stop once for all.
         whole_set: bool,
         /// Replace the data by that of a backup without asking, restore a volume beside another copy, or copy a directory
         /// of Mesos again.

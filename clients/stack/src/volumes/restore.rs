@@ -252,6 +252,16 @@ pub fn note_left_out(volumes: &[Volume], choice: &Choice, chosen: &[&Choice]) {
         ));
     }
 
+    if let Some(moment) =
+        choice.backup.moment.as_ref().filter(|moment| moment.size > chosen.len().max(companions.len() + 1))
+    {
+        progress::note(format_args!(
+            "warning: the stack {0} has further volumes in this moment, which a set doesn't include. Volumes of different \
+             moments can break a database; `tepui compose -p {0} restore {1:.8}` restores them all",
+            moment.stack, choice.backup.id
+        ));
+    }
+
     let Some(current) = choice.current(volumes) else { return };
     for other in group_of(volumes, current).iter().map(Volume::reference) {
         if !is_restored(&other) && companions.iter().all(|companion| companion.volume != other) {

@@ -15,6 +15,7 @@ mod simulation;
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::stack_restores::{RestoredVolume, StackRestore, VolumeData};
+use model::stacks::StackRecord;
 
 /// What the cluster says about a volume.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -111,6 +112,17 @@ pub fn reverse(restore: &StackRestore) -> StackRestore {
         is_finished: false,
         ..restore.clone()
     }
+}
+
+/// Starts the step with which the history records `--abandon`.
+pub const ABANDONED: &str = "gave up";
+
+/// Whether the last change of a stack was a restore that has ended before it had started all services again.
+pub fn has_left_services_stopped(record: &StackRecord) -> bool {
+    let changes = record.last_result.iter().chain(record.steps.first());
+    let Some(last) = changes.max_by(|a, b| a.time.total_cmp(&b.time)) else { return false };
+    let is_outcome = record.restore.as_ref().is_some_and(|restore| restore.outcome() == last.message);
+    if last.is_success { last.message.starts_with(ABANDONED) } else { is_outcome }
 }
 
 /// The volumes that lack the wanted data.

@@ -223,3 +223,20 @@ fn a_volume_that_is_lost_after_its_switch_is_restored_again() {
 
     assert_eq!(effect, Effect::Stage(vec![RestoredVolume { displaced: None, ..volume }]));
 }
+
+#[test]
+fn services_that_a_restore_has_left_stopped_are_not_the_users_choice() {
+    use serde_json::json;
+
+    let is_left = |result, steps| {
+        let record = json!({"restore": {"is_undo": true}, "last_result": result, "steps": steps});
+        has_left_services_stopped(&client::view(&record))
+    };
+    let undo = |is_success| json!({"is_success": is_success, "message": "undid the last restore", "time": 2});
+    let step = |message, time| json!([{"is_success": true, "message": message, "time": time}]);
+
+    assert!(is_left(undo(false), json!([])));
+    assert!(is_left(undo(true), step("gave up the restore to 1234", 3)));
+    assert!(!is_left(undo(true), step("gave up the restore to 1234", 1)));
+    assert!(!is_left(undo(false), step("stopped web", 3)));
+}

@@ -17,7 +17,7 @@ use super::Restorer;
 use super::data::{find_present, require_replaced_copy};
 use crate::logic::release::{Release, choice};
 use crate::logic::restore::moments::{self, BackupMoment};
-use crate::logic::restore::{apply_findings, pending, reverse};
+use crate::logic::restore::{apply_findings, has_left_services_stopped, pending, reverse};
 use crate::rollout::record::Lease;
 use crate::rollout::rollback::Rollback;
 use crate::rollout::stopping::Workloads;
@@ -165,7 +165,7 @@ impl Restorer<'_> {
             restore.former_release = present.release;
             restore.began_in_failure = !present.is_working;
             unrecorded = present.unrecorded;
-            restore.stopped = Box::pin(self.find_stopped(&restore)).await?;
+            restore.stopped = Box::pin(self.find_stopped(&record, &restore)).await?;
         }
         Box::pin(self.check_release(lease, &restore, &volumes, &mut preview)).await?;
 
@@ -281,7 +281,15 @@ impl Restorer<'_> {
     }
 
     /// The services that the user has stopped. If those are all, the ones that return with the release stay stopped too.
-    async fn find_stopped(&self, restore: &StackRestore) -> anyhow::Result<BTreeSet<String>> {
+    async fn find_stopped(
+        &self,
+        record: &StackRecord,
+        restore: &StackRestore,
+    ) -> anyhow::Result<BTreeSet<String>> {
+        if has_left_services_stopped(record) {
+            return Ok(record.restore.as_ref().map(|last| last.stopped.clone()).unwrap_or_default());
+        }
+
         let workloads = Box::pin(Workloads::fetch(self.clients, self.name)).await?;
         let stopped = workloads
             .definitions()
@@ -311,12 +319,18 @@ impl Restorer<'_> {
         preview.lines.push(format!("{name}: then it runs release {number}{commit}, and no migration"));
         preview.lines.extend(restored.notes.clone());
 
-        if pending(restore).all(|volume| find_present(volumes, &volume.path).is_some()) {
-            let rollback =
-                Box::pin(Rollback::plan(self.clients, lease, restored, &current, &self.accepted)).await?;
-            if rollback.plan.has_changes() {
-                preview.lines.extend(rollback.plan.describe().lines().map(str::to_owned));
-            }
+        let missing = pending(restore).find(|volume| find_present(volumes, &volume.path).is_none());
+        if let Some(RestoredVolume { path, .. }) = missing {
+            preview.lines.push(format!(
+                "{name}: all services stop meanwhile; {path} has no present data, so --undo can't fully revert this"
+            ));
+            return Ok(());
+        }
+
+        let rollback =
+            Box::pin(Rollback::plan(self.clients, lease, restored, &current, &self.accepted)).await?;
+        if rollback.plan.has_changes() {
+            preview.lines.extend(rollback.plan.describe().lines().map(str::to_owned));
         }
         preview.lines.push(format!(
             "{name}: all services stop meanwhile; the present data is kept, and --undo returns to it"

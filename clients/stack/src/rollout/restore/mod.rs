@@ -23,7 +23,7 @@ use super::stopping::{self, Workloads};
 use crate::logic::planner::losses::Accepted;
 use crate::logic::release::{Current, Restored};
 use crate::logic::restore::moments::{self, BackupMoment};
-use crate::logic::restore::{Course, Effect, Event, apply_findings, pending};
+use crate::logic::restore::{ABANDONED, Course, Effect, Event, apply_findings, pending};
 use crate::read::release::fetch_record;
 use crate::volumes::Host;
 use crate::volumes::jobs::JobSource;
@@ -110,13 +110,15 @@ impl Restorer<'_> {
         }
 
         for (path, id) in course.restore.displaced_copies() {
-            progress::note(format_args!("{path}: its former data is kept as the replaced copy {id}"));
+            progress::note(format_args!(
+                "{path}: its former data is kept as the replaced copy {id}, until `tepui volume purge {id}`"
+            ));
         }
         if let Some(why) = course.failure {
             lease.finish(false, &course.restore.outcome()).await;
             bail!(
-                "{why}\ntepui: {name}: has its former data again, with which it didn't work before either; deploy a fix, \
-                 or leave that data with `tepui compose -p {name} restore --undo`"
+                "{why}\ntepui: {name}: has its former data and release again, which didn't work before either; deploy a fix, \
+                 run `tepui rollback -p {name}`, or leave that data with `tepui compose -p {name} restore --undo`"
             );
         }
         Ok(course.restore.outcome())
@@ -224,7 +226,7 @@ impl Restorer<'_> {
         let kept = may_undo.then(|| Box::new(StackRestore { is_finished: true, ..restore.clone() }));
         lease.update(StackChange::KeepRestore(kept)).await?;
         client::decoration(
-            lease.update(StackChange::RecordStep(format!("gave up {}", restore.title()))).await,
+            lease.update(StackChange::RecordStep(format!("{ABANDONED} {}", restore.title()))).await,
         );
 
         let name = self.name;
