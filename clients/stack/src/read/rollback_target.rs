@@ -59,6 +59,9 @@ impl Standing {
             let restored = Box::pin(current.restore(clients, &summary)).await?;
             running = Box::pin(current.runs(clients, &restored)).await?.then_some(summary.number);
         }
-        Ok(Standing { running, target: target.map(|restored| restored.summary.number) })
+
+        let target =
+            choice::interrupted_target(&current.record).or(target.map(|restored| restored.summary.number));
+        Ok(Standing { running, target })
     }
 }

@@ -1,11 +1,13 @@
 //! Actions of the buttons on a stack's page. Each is a request for every app or scheduled service that it applies to.
 
 use api::definition::Definition;
+use api::responses::{App, WithJson};
 use axum::extract::Path;
 use axum::response::Response;
 use bytes::Bytes;
-use client::delegated::RequestError;
+use client::delegated::{RequestError, Server};
 use client::stack_apps::{change_pod, refuse_start, schedule_change, start_change, stop_change};
+use futures_util::future::join_all;
 use http::Method;
 use model::overview::STACK_LABEL;
 use model::stacks::{StackChange, StackRequest};
@@ -17,6 +19,9 @@ use super::app::{api_path, pod_path};
 use super::{stack_details, stack_link};
 use crate::frame::{NavItem, change_error, go_to};
 use crate::session::PageRequest;
+
+/// So many apps are changed side by side, and Marathon stores their changes together.
+const MAX_CHANGES: usize = 16;
 
 /// Makes a change under the stack's lease, and adds it to the history.
 async fn change_stack(request: &PageRequest, stack: &str, action: &str) -> Result<(), RequestError> {
@@ -70,30 +75,34 @@ async fn change_apps(request: &PageRequest, stack: &str, action: &str) -> Result
         }
     }
 
-    for app in apps {
-        let change = match action {
-            "restart" if app.tasks.is_empty() => continue,
-            "restart" => {
-                let path = format!("{}/restart?force=true&awaitPorts=true", api_path(&app.id));
-                marathon.change(Method::POST, &path, None).await?;
-                continue;
-            }
-            "stop" => stop_change(&app),
-            _ => start_change(&app),
-        };
-        let Some(mut change) = change else { continue };
-
-        let path = if app.pod.is_some() { pod_path(&app.id) } else { api_path(&app.id) };
-        if app.pod.is_some() {
-            change = change_pod(marathon.get(&path).await?, &change);
-        }
-        marathon.change(Method::PUT, &format!("{path}?force=true&awaitPorts=true"), Some(&change)).await?;
+    for batch in apps.chunks(MAX_CHANGES) {
+        let changes: Vec<_> = batch.iter().map(|app| change_app(&marathon, app, action)).collect();
+        join_all(changes).await.into_iter().collect::<Result<(), _>>()?;
     }
 
     if action == "start" {
         change_schedules(request, stack, false).await?;
     }
     Ok(())
+}
+
+async fn change_app(marathon: &Server, app: &WithJson<App>, action: &str) -> Result<(), RequestError> {
+    let change = match action {
+        "restart" if app.tasks.is_empty() => None,
+        "restart" => {
+            let path = format!("{}/restart?force=true&awaitPorts=true", api_path(&app.id));
+            return marathon.change(Method::POST, &path, None).await.map(drop);
+        }
+        "stop" => stop_change(app),
+        _ => start_change(app),
+    };
+    let Some(mut change) = change else { return Ok(()) };
+
+    let path = if app.pod.is_some() { pod_path(&app.id) } else { api_path(&app.id) };
+    if app.pod.is_some() {
+        change = change_pod(marathon.get(&path).await?, &change);
+    }
+    marathon.change(Method::PUT, &format!("{path}?force=true&awaitPorts=true"), Some(&change)).await.map(drop)
 }
 
 async fn jobs(request: &PageRequest, stack: &str) -> Result<Vec<Value>, RequestError> {

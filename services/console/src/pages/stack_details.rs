@@ -153,6 +153,11 @@ impl Details {
         self.standing?.target
     }
 
+    /// Whether that release is deployed already, by a rollback that was interrupted.
+    pub fn resumes_rollback(&self) -> bool {
+        self.standing.is_some_and(|standing| standing.target == standing.running)
+    }
+
     /// The last stop, start or restart, if no deploy has followed it.
     pub fn last_step(&self) -> Option<&StackResult> {
         let last_deploy = self.history.first().map_or(0.0, |result| result.time);

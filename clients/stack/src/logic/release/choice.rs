@@ -34,7 +34,7 @@ pub fn unfinished_target(record: &StackRecord) -> Option<u64> {
 }
 
 /// The release of a rollback that was interrupted or has timed out, so that nothing speaks against it.
-fn interrupted_target(record: &StackRecord) -> Option<u64> {
+pub fn interrupted_target(record: &StackRecord) -> Option<u64> {
     let message = record.last_result.as_ref()?.message.as_str();
     let is_interrupted = [NOT_FINISHED, INTERRUPTED].contains(&message) || message.contains(RESUME_HINT);
     if is_interrupted { unfinished_target(record) } else { None }
