@@ -1,5 +1,7 @@
 //! What is left for users to decide after a restore.
 
+use std::collections::BTreeSet;
+
 use api::PathId;
 use model::Moment;
 use model::problems::{Problem, ProblemKind, Subject};
@@ -10,8 +12,10 @@ use crate::logic::survivors::RestorePause;
 
 impl View {
     pub(super) fn restore_problems(&self, _: Moment) -> Vec<Problem> {
-        let unknown = self.survivors.tasks.keys().filter(|id| !self.apps.contains(*id));
-        self.apps.keys().chain(unknown).filter_map(|id| self.restore_problem(id)).collect()
+        let adopted = self.instances.iter().filter(|(_, instance)| instance.record.adopted);
+        let mut affected: BTreeSet<&PathId> = adopted.map(|(id, _)| &id.app).collect();
+        affected.extend(self.survivors.holds.keys().chain(self.survivors.tasks.keys()));
+        affected.into_iter().filter_map(|id| self.restore_problem(id)).collect()
     }
 
     /// Whether the restore keeps an app from launching instances.
