@@ -203,7 +203,9 @@ pub(crate) const ATTACHMENT: Shape = Record(&[
     warning("ipv6_address", Text).remark(NO_IPV6),
     warning("link_local_ips", TEXTS),
     warning("interface_name mac_address", Text),
-    warning("priority gw_priority", Integer),
+    warning("priority", Integer),
+    warning("gw_priority", Integer)
+        .remark("only chooses the network that gives ports their default host address"),
     warning("driver_opts", LABELS),
 ]);
 
