@@ -44,6 +44,15 @@ def has_varying_policy(project: Project) -> bool:
 
 
 @listed_as("`restart`")
+def fails_before_dependents(situation: Situation) -> bool:
+    """Whether a failing service is no server yet, since none of its dependents is deployed."""
+    project = situation.project
+    deployed = (service for service in project.all_services if service.name in situation.created)
+    early = servers_without_policy(project, project.all_services) - servers_without_policy(project, deployed)
+    return any(project[name].failures for name in early & situation.started)
+
+
+@listed_as("`restart`")
 def repeats_policy(project: Project, edit: Edit) -> bool:
     """Whether an edit only spells a restart policy differently, or spells out the default."""
     if edit.field != "restart" or project[edit.service].restart == edit.value:
@@ -253,7 +262,7 @@ def repeats_inherited_mount(situation: Situation, edit: Edit) -> bool:
 
 def is_comparable(situation: Situation, step: Step) -> bool:
     """False if a deliberate difference would decide how the case goes on after this step."""
-    if parts_shared_network(situation, step):
+    if parts_shared_network(situation, step) or fails_before_dependents(situation.after(step)):
         return False
     if isinstance(step, Edit):
         return not (

@@ -65,5 +65,5 @@ fn ten_generated_projects_behave_as_under_docker() {
 #[test]
 #[ignore = "needs root, Docker"]
 fn many_generated_projects_behave_as_under_docker() {
-    compare(8001, 300);
+    compare(9001, 300);
 }
