@@ -173,7 +173,7 @@ fn run_prints_all_output_or_reports_the_gap() {
 #[ignore = "needs root"]
 fn a_follower_that_rotation_has_overtaken_names_the_gap_and_goes_on() {
     needs!();
-    let cluster = rotating_cluster();
+    let mut cluster = rotating_cluster();
     let mut scheduler = cluster.scheduler();
     let [flood, last] = ["flood", "last"].map(|name| gate(&cluster, name));
     let script = format!("echo 0; {flood}; seq 200000; {last}; echo last; exec sleep 1000");
@@ -192,4 +192,8 @@ fn a_follower_that_rotation_has_overtaken_names_the_gap_and_goes_on() {
 
     release(&cluster, "last");
     eventually("it goes on", || follower.stdout().ends_with("\n199999\n200000\nlast\n").then_some(()));
+
+    cluster.kill_agent();
+    eventually("it names the silence", || follower.stderr().contains("still trying to read").then_some(()));
+    cluster.start_agent();
 }

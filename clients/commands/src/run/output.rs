@@ -22,6 +22,8 @@ const WAKE_INTERVAL: Duration = Duration::from_millis(10);
 const WAKE_BURST: u32 = 10;
 /// Timeout for the agent after the task has terminated; then the rest of the output is given up.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(20);
+/// After this time without an answer, a follower says so. Otherwise a dead host looks like a quiet service.
+const SILENCE_DELAY: Duration = Duration::from_secs(10);
 /// How long refusals are retried, since servers and agents learn of changes at different times.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Error message if our standard output or error fails.
@@ -55,6 +57,7 @@ pub trait OutputCopy {
 pub async fn copy_to_end<C: OutputCopy>(mut copy: C, mut ended: watch::Receiver<bool>) -> anyhow::Result<()> {
     let (mut last_data, mut failing_since) = (Instant::now(), None);
     let mut was_allowed = false;
+    let mut silence = Silence::default();
     let mut refused_since: Option<Instant> = None;
     let (mut can_wait, mut was_woken) = (true, false);
 
@@ -63,6 +66,9 @@ pub async fn copy_to_end<C: OutputCopy>(mut copy: C, mut ended: watch::Receiver<
         let read_began = Instant::now();
         let read = copy.read().await;
         was_allowed |= read.is_ok();
+        if C::REPORTS_LOST_ACCESS {
+            silence.report(&read, read_began);
+        }
         // A refusal means lost access only if an earlier read has succeeded.
         let is_refused = C::REPORTS_LOST_ACCESS && was_allowed && read.as_ref().is_err_and(is_refusal);
         refused_since = is_refused.then_some(refused_since.unwrap_or(read_began));
@@ -113,6 +119,28 @@ pub async fn copy_to_end<C: OutputCopy>(mut copy: C, mut ended: watch::Receiver<
             has_news = Box::pin(news) => has_news,
             () = wait(&mut ended, has_task_ended) => false,
         };
+    }
+}
+
+/// A row of failed reads.
+#[derive(Default)]
+struct Silence {
+    since: Option<Instant>,
+    is_reported: bool,
+}
+
+impl Silence {
+    fn report(&mut self, read: &anyhow::Result<bool>, began: Instant) {
+        let Err(error) = read else {
+            *self = Silence::default();
+            return;
+        };
+        if !self.is_reported && self.since.get_or_insert(began).elapsed() >= SILENCE_DELAY {
+            self.is_reported = true;
+            print::note(format_args!(
+                "tepui: warning: still trying to read the output of an instance: {error:#}"
+            ));
+        }
     }
 }
 
