@@ -106,6 +106,8 @@ fn deploy_gallery(cluster: &Cluster<'_>) {
   app:
     image: IMAGE
     command: sleep 9999
+    restart: always
+    stop_grace_period: 1s
     volumes: [./pictures:/pictures:ro]";
     write_project(cluster, "gallery", compose_file);
     cluster
