@@ -15,7 +15,9 @@ impl View {
         let adopted = self.instances.iter().filter(|(_, instance)| instance.record.adopted);
         let mut affected: BTreeSet<&PathId> = adopted.map(|(id, _)| &id.app).collect();
         affected.extend(self.survivors.holds.keys().chain(self.survivors.tasks.keys()));
-        affected.into_iter().filter_map(|id| self.restore_problem(id)).collect()
+
+        let (known, unknown): (Vec<_>, Vec<_>) = affected.into_iter().partition(|id| self.apps.contains(*id));
+        known.into_iter().chain(unknown).filter_map(|id| self.restore_problem(id)).collect()
     }
 
     /// Whether the restore keeps an app from launching instances.

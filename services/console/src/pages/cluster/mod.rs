@@ -116,7 +116,7 @@ async fn jobs(request: &PageRequest) -> Option<Result<Jobs, RequestError>> {
 
 pub async fn show(request: PageRequest) -> Response {
     let (report_outage, outage) = oneshot::channel();
-    let of_schedulers = async {
+    let scheduler_reads = async {
         let (apps, jobs) = tokio::join!(apps(&request), jobs(&request));
         let problem = apps.iter().flatten().find_map(|apps| apps.problem.clone());
         if problem.is_some() {
@@ -130,13 +130,13 @@ pub async fn show(request: PageRequest) -> Response {
         tokio::join!(master.get_within::<Cluster>("/overview", timeout), problems::load(&request, timeout))
     };
     // If Marathon can't reach the master, it will probably not answer here either.
-    let of_master = async {
+    let master_reads = async {
         tokio::select! {
             answers = Box::pin(read(REQUEST_TIMEOUT)) => answers,
             Ok(()) = outage => Box::pin(read(SHORT_TIMEOUT)).await,
         }
     };
-    let ((apps, jobs, problem), (cluster, problems)) = tokio::join!(of_schedulers, of_master);
+    let ((apps, jobs, problem), (cluster, problems)) = tokio::join!(scheduler_reads, master_reads);
 
     match cluster {
         Ok(cluster) => {
