@@ -108,8 +108,9 @@ const replaceCopy = async (page, volume, name) => {
 
 /** A restore with which an app crashes isn't done, and can be undone. @param {Page} page */
 const restoreBadData = async page => {
-  const app = "--image=tepui.internal/shop/base:1 --mem=32 --volume=notes:/data --command='touch /data/started; sleep 1; test ! -e /data/bad && exec sleep 1000'";
-  await shell(`tepui app create --id=/shop/notes ${app}`);
+  const command = "if test -e /data/bad; then sleep 1; exit 1; fi; touch /data/started; exec sleep 1000";
+  await shell(`tepui app create --id=/shop/notes --image=tepui.internal/shop/base:1 --mem=32 --volume=notes:/data --command='${command}'`);
+  await until("the app has read its data", async () => await shell("tepui exec /shop/notes ls /data") === "started");
   await shell("tepui exec /shop/notes touch /data/bad && tepui volume backup /shop/notes && tepui exec /shop/notes rm /data/bad");
   await page.goto(`${gateway}/ui/backups?volume=/shop/notes`);
   await open(page, "#backup-rows tr a:text-is('Restore')");
