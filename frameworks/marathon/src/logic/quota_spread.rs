@@ -57,15 +57,18 @@ impl State {
     ) -> Option<AgentSearch> {
         let spec = &*launch.goal.spec;
         limited_role(&self.quotas, self.settings.role_of(spec))?;
-        let (_, since) = self.apps.get(id)?.missing?;
+        let app = self.apps.get(id)?;
+        let since = launch.search_start(app);
         let launches = instances_of(&self.instances, id).map(|(_, instance)| instance.launched_at);
-        if now >= launches.fold(since.instant, Instant::max) + SEARCH_TIMEOUT {
+        if now >= launches.fold(since, Instant::max) + SEARCH_TIMEOUT {
             return None;
         }
         let fitting =
             self.last_offers.values().filter(|last| last.unfit(now, &self.settings, spec).is_none());
         let agents: Vec<_> = fitting.map(|last| last.offer.agent.clone()).collect();
         let share = launch.goal.count.number()?.div_ceil(u32::try_from(agents.len()).ok()?.max(1));
-        Some(AgentSearch { agents, share, is_exploring: now < since + EXPLORATION_TIME })
+        // Launches beside drains follow one that has explored.
+        let is_exploring = app.missing.is_some() && now < since + EXPLORATION_TIME;
+        Some(AgentSearch { agents, share, is_exploring })
     }
 }

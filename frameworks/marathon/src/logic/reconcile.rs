@@ -86,7 +86,7 @@ impl State {
         let launch_count = self.limit_to_replicas(id, goal, launch_count);
         let must_wait = is_delayed || self.cluster_ends || self.awaits_network_owner(id);
         let launch_count = if must_wait { 0 } else { launch_count };
-        self.queue_launches(id, goal, count, launch_count, out);
+        self.queue_launches(now, id, goal, count, launch_count, out);
 
         self.show_plan(now, id, &app, &plan, if on_all_agents { count } else { 0 });
         // A stop or a deletion isn't over while a stand-in runs.
@@ -142,6 +142,7 @@ impl State {
     /// Lets `launch_count` of an app's `count` instances wait for offers. A resident app uses its reservations first.
     fn queue_launches(
         &mut self,
+        now: Moment,
         id: &PathId,
         goal: Option<&Goal>,
         count: u32,
@@ -155,8 +156,10 @@ impl State {
         } else {
             self.reserved_launches.remove(id);
         }
+
+        let since = self.pending.get(id).map_or(now.instant, |pending| pending.since);
         let launch = match goal {
-            Some(goal) if launch_count > 0 => Some(PendingLaunch::new(goal, launch_count, count)),
+            Some(goal) if launch_count > 0 => Some(PendingLaunch::new(since, goal, launch_count, count)),
             _ => None,
         };
         self.set_pending(id, launch);

@@ -409,12 +409,19 @@ pub(super) struct PendingLaunch {
     /// Copied from the definition, because they are compared with every offer.
     pub cpus: Milli,
     pub mem: Milli,
+    /// When launches began to be pending.
+    pub since: Instant,
 }
 
 impl PendingLaunch {
-    pub fn new(goal: &Goal, count: u32, instances: u32) -> PendingLaunch {
+    pub fn new(since: Instant, goal: &Goal, count: u32, instances: u32) -> PendingLaunch {
         let Spec { cpus, mem, .. } = *goal.spec;
-        PendingLaunch { goal: goal.clone(), count, instances, cpus, mem }
+        PendingLaunch { goal: goal.clone(), count, instances, cpus, mem, since }
+    }
+
+    /// When the app began to look for agents. Launches beside drains wait although no instance is missing.
+    pub fn search_start(&self, app: &AppState) -> Instant {
+        app.missing.map_or(self.since, |(_, since)| since.instant)
     }
 }
 

@@ -1,12 +1,13 @@
 //! Tests of what lets an update go faster: one trial per host, overlapping drains, and shorter trials.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::labels::{READY_DELAY_LABEL, STACK_FORMAT_LABEL, UPDATE_ORDER_LABEL, UPDATE_PARALLELISM_LABEL};
 use marathon::api::change::{Update, update_app};
-use marathon::logic::{Change, InstanceId, Pace, PathId, Request, Settings};
-use model::TaskState;
+use marathon::logic::{Change, CheckEvent, Event, InstanceId, Pace, PathId, QuotaLimit, Request, Settings};
 use model::services::STACK_LABEL;
+use model::{Milli, TaskState};
 use serde_json::{Value, json};
 
 use crate::scheduler::{Scheduler, cluster};
@@ -130,6 +131,31 @@ fn a_crash_within_the_trial_replaces_no_instance() {
         rollout.0.wait(10);
         assert_eq!((new.len(), rollout.draining().len()), (1, 0));
     }
+}
+
+#[test]
+fn a_crash_within_the_trial_costs_a_stop_first_update_one_instance() {
+    let mut rollout = Rollout::begin(OVERLAP, &json!({UPDATE_ORDER_LABEL: "stop-first"}));
+    rollout.end_drains();
+    for _ in 0..3 {
+        let new = rollout.launch(0);
+        rollout.0.wait(7);
+        rollout.0.report(&new[0], TaskState::Failed);
+        rollout.0.wait(10);
+        assert_eq!((new.len(), rollout.draining().len()), (1, 0));
+    }
+}
+
+#[test]
+fn launches_beside_drains_are_spread_if_a_quota_allows_one_offer_at_a_time() {
+    let mut rollout = Rollout::begin(OVERLAP, &json!({}));
+    let cpus = QuotaLimit { limit: Milli::from_millis(20_000), consumed: Milli::ZERO };
+    let quotas = [("*".to_owned(), [("cpus".to_owned(), cpus)].into())].into();
+    rollout.0.step(Event::Check(CheckEvent::Quotas(Arc::new(quotas))));
+    assert_eq!((rollout.launch(0).len(), rollout.0.offer(&[PLENTY; 6]).len()), (1, 0));
+
+    rollout.0.wait(10);
+    assert_eq!([0, 1].map(|agent| rollout.launch(agent).len()), [0, 1]);
 }
 
 #[test]

@@ -487,8 +487,7 @@ impl State {
         spread: &Spread,
     ) -> Patience {
         let Goal { config, spec, .. } = &launch.goal;
-        let missing = self.apps.get(id).and_then(|app| app.missing);
-        let is_new = missing.is_some_and(|(_, since)| now < since + SPREAD_TIME);
+        let is_new = self.apps.get(id).is_some_and(|app| now < launch.search_start(app) + SPREAD_TIME);
         let offered = || round.candidates.iter().map(|candidate| &candidate.offer.agent.id);
         // Don't wait for an agent where launches fail.
         let has_failed = offered().any(|agent| self.failing_agents.failures(agent, id, *config) > 0);
