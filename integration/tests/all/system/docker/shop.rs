@@ -18,6 +18,7 @@ services:
     image: $REGISTRY/redis
     command: sh -c 'redis-cli -h server ping && touch /ready && exec sleep 1000'
     depends_on: [server]
+    restart: on-failure
   checked:
     <<: *client
     healthcheck: {test: test -e /ready, interval: 1s}
