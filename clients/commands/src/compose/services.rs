@@ -220,7 +220,10 @@ fn launch_of(scope: &Scope, app: &App, edited: Option<&BTreeMap<String, Value>>)
         if app.instances > 0 && (restarts || app.tasks.is_empty()) {
             return Some(Launch::Restart);
         }
-        return (app.progress.finished > 0).then_some(Launch::Exited);
+        if app.progress.finished > 0 {
+            return Some(Launch::Exited);
+        }
+        return (app.instances > 0 && app.tasks_running == 0).then_some(Launch::Underway);
     }
     // A restart scales an app up from 0 only if its service is named.
     let may_scale_up = !restarts || scope.is_named(&app.id);
@@ -390,6 +393,15 @@ mod tests {
         assert_eq!(count(&scope), None);
         scope.selected.push("db".to_owned());
         assert_eq!(count(&scope), Some(1));
+    }
+
+    #[test]
+    fn start_awaits_a_service_whose_only_instances_are_being_launched() {
+        let launch = |running: u32| {
+            let app = json!({"id": "/shop/db", "instances": 2, "tasks": [{}], "tasksRunning": running});
+            launch_of(&Scope::of_stack("shop"), &client::view(&app), None)
+        };
+        assert!(matches!([launch(0), launch(1)], [Some(Launch::Underway), None]));
     }
 
     #[test]

@@ -38,6 +38,8 @@ pub(super) enum Launch {
     Exited,
     /// It restarts with the app whose network it uses.
     WithOwner,
+    /// Marathon has launched it, but no instance runs yet. Docker Compose: `start` fails if the launch does.
+    Underway,
 }
 
 impl Launch {
@@ -49,7 +51,7 @@ impl Launch {
                 Ok(Some(marathon.send(Method::POST, &path, None).await?))
             }
             Launch::Exited => stack::rollout::relaunch(marathon, &app.id).await.map(|()| None),
-            Launch::WithOwner => Ok(None),
+            Launch::WithOwner | Launch::Underway => Ok(None),
         }
     }
 }
