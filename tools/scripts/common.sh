@@ -16,10 +16,11 @@ LONG_TESTS='package(integration) and (
     or test(/^system::rolling_upgrade::.*_behind_the_gateway_/)
     or test(/^system::three_servers::(outages_of_|seven_commands_)/)
     or test(/^(system::builds::built_image_outlives_|launch::system::a_debian_image_has_)/)
-    or test(/^system::volume_backups::(databases::busy_|interruptions::killed_|single_host::)/)
+    or test(/^system::volume_backups::(databases::busy_|interruptions::killed_|single_host::|stacks::(a_stack_on_one_host_|an_undo_))/)
     or test(/^(system::waiting_requests|server::broken_release)::/)
     or test(=system::whole_system::data_and_traffic_survive_the_second_plan)
     or test(/^(released|released_server|several_masters|server::recovery)::system::/)
+    or test(/^released_server::replicas_of_4c2d514bd_keep_their_files_when_/)
     or test(/^released_server::(a_server_restores_the_backup|the_target)_of_each_release/))'
 
 # The idle time of all processors since boot, in seconds.
