@@ -17,11 +17,11 @@ services:
   api:
     <<: *service
     networks: [front, back]
+    ports: ["${PORT}:80"]
     deploy: {replicas: 2, placement: {constraints: [node.hostname != h6], max_replicas_per_node: 1}}
   db:
     <<: *service
     networks: [back]
-    ports: ["${PORT}:80"]
     labels:
       traefik.http.routers.db.rule: Host(`db${PORT}.example`)
     deploy: {placement: {constraints: [node.hostname == h5]}}

@@ -26,7 +26,7 @@ struct Stack<'a> {
     site: &'a Site,
     name: &'static str,
     file: &'static str,
-    /// The published port of `db`.
+    /// The published port of `api`.
     port: u16,
     /// What each service probes, as in probe.sh.
     targets: BTreeMap<&'static str, String>,
@@ -124,7 +124,7 @@ impl<'a> Stack<'a> {
         results
     }
 
-    /// Names resolve, and `db` is reached from outside although its only network is internal.
+    /// Names resolve, the port of `api` answers, and the ingress reaches `db` although its only network is internal.
     #[track_caller]
     fn assert_names_and_ports_work(&self, server: &FreshHost, agents: &[FreshHost]) {
         self.exec("proxy", "timeout 5 wget -qO- api && ! timeout 1 wget -qO- db");
@@ -134,7 +134,7 @@ impl<'a> Stack<'a> {
             requests.push(Https::get(user, &format!("http://{}:{}", agent.network.ip, self.port)));
         }
         for request in requests {
-            within(CHANGE_TIMEOUT, format!("clients reach db of {}", self.name), || {
+            within(CHANGE_TIMEOUT, format!("clients reach {}", self.name), || {
                 (request.send().text == "page").then_some(())
             });
         }
