@@ -269,7 +269,16 @@ impl Loader<'_> {
             report.at_keys(vec!["name".to_owned()], |report| interpolate(node, variables, report));
         }
 
-        let mut name = project_name(&name_node.and_then(|node| node.scalar()).unwrap_or_default());
+        let written = name_node.as_ref().and_then(Node::scalar).unwrap_or_default();
+        let mut name = project_name(&written);
+        // Compose drops the slash too, but here it looks like the path of a team's stack.
+        if let Some(node) = name_node.filter(|_| written.contains('/')) {
+            report.warn(node.at.problem(format!(
+                "name: the project is {}, since this key loses its slashes; for the stack {}, give -p or {PROJECT_NAME}",
+                quote(&name),
+                quote(&written)
+            )));
+        }
         if name.is_empty() {
             name = project_name(&directory.file_name().unwrap_or_default().to_string_lossy());
         }

@@ -178,6 +178,16 @@ fn file_and_name_flags_override_environment_variables() {
 }
 
 #[test]
+fn a_name_in_the_file_loses_its_slash_with_a_warning() {
+    let case = Case::new("{name: shop/prod, services: {a: {image: a}}}");
+    assert_eq!(case.at("/name"), "shopprod");
+    assert!(case.warnings().contains("give -p or COMPOSE_PROJECT_NAME"));
+
+    let case = case.variable("COMPOSE_PROJECT_NAME", "shop/prod");
+    assert_eq!(case.warnings(), "");
+}
+
+#[test]
 fn project_directory_is_the_base_of_paths_variables_and_the_name() {
     let mut case =
         Case::service("user: $WHO, volumes: ['./x:/x']").file(".env", "WHO=top").file("sub/.env", "WHO=sub");

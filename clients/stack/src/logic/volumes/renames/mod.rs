@@ -208,8 +208,8 @@ pub fn check_name(facts: &Facts, options: &Options) -> Step<()> {
         return Ok(());
     };
     Err(anyhow!(visible(&format!(
-        "{name} was removed, and this project now runs as {new} on imported volumes; give `-p {new}`, or set `name: {new}` \
-         in the file. To start {name} on its own, older data, give `-p {name}`"
+        "{name} was removed, and this project now runs as {new} on imported volumes; give `-p {new}`, or put \
+         COMPOSE_PROJECT_NAME={new} into .env. To start {name} on its own, older data, give `-p {name}`"
     )))
     .into())
 }
