@@ -19,6 +19,7 @@ mod compose_workers;
 mod console;
 mod container_attacks;
 mod container_networks;
+mod database_replicas;
 mod dev;
 mod devices;
 mod dns;

@@ -18,6 +18,9 @@ use super::plan::Plan;
 use super::repeats::is_known;
 use super::snapshot::Snapshot;
 
+/// The ports of MySQL, PostgreSQL, Redis and MongoDB. They tell a database from a site whose replicas share a VOLUME.
+const DATABASE_PORTS: [u16; 4] = [3306, 5432, 6379, 27017];
+
 pub fn check(plan: &Plan, options: &Options, findings: &mut Findings) {
     for (problem, Hazard { kind, subject, advice }) in &plan.stack.hazards {
         let kind = match kind {
@@ -36,19 +39,17 @@ pub fn check(plan: &Plan, options: &Options, findings: &mut Findings) {
     check_overlaps(plan, options, findings);
 }
 
-/// Docker Compose ignores `order: start-first`, so a file that is safe there may give it to a database.
+/// Reports the services that would run a database twice on the same files.
 fn check_overlaps(plan: &Plan, options: &Options, findings: &mut Findings) {
     for (object, action) in plan.steps() {
-        let Some(directory) = find_overlap(&object.definition) else { continue };
+        let Some(overlap) = describe_overlap(&object.definition) else { continue };
         let id = &object.id;
-        let problem = object.location.problem(format!(
-            "{id}: with order: start-first, two instances write to its image's data directory {directory} at once, \
-             which corrupts a database; use stop-first"
-        ));
+        let problem = object.location.problem(format!("{id}: {overlap}"));
+        let starts_overlap = action.replaces() || (action.is_change() && has_replicas(&object.definition));
 
         if is_known(&problem, &options.settings) || options.accepted.contains(LossKind::Overlap, id) {
             findings.add_lasting_note(problem);
-        } else if action.replaces() {
+        } else if starts_overlap {
             findings.add_loss(LossKind::Overlap, id, problem);
         } else {
             findings.notes.push(problem);
@@ -56,12 +57,32 @@ fn check_overlaps(plan: &Plan, options: &Options, findings: &mut Findings) {
     }
 }
 
-/// A VOLUME of the image that a single instance shares with its replacement. Replicas share theirs all the time.
-fn find_overlap(definition: &Definition) -> Option<String> {
-    if definition.label(UPDATE_ORDER_LABEL) != Some(START_FIRST) || definition.count().number()? > 1 {
+fn has_replicas(definition: &Definition) -> bool {
+    definition.count().number().is_some_and(|count| count > 1)
+}
+
+/// Says how two instances come to share a VOLUME of their image, and what to do instead.
+fn describe_overlap(definition: &Definition) -> Option<String> {
+    let directory = find_data_directory(definition)?;
+    if definition.count().number()? > 1 {
+        let ports = definition.app()?.resolved_image(definition.image())?.ports;
+        if !ports.iter().any(|port| DATABASE_PORTS.contains(port)) {
+            return None;
+        }
+        return Some(format!(
+            "its replicas write to its image's data directory {directory} at once, which corrupts a database; \
+             run one replica"
+        ));
+    }
+
+    // Docker Compose ignores the order, so a file that is safe there may give it to a database.
+    if definition.label(UPDATE_ORDER_LABEL) != Some(START_FIRST) {
         return None;
     }
-    find_data_directory(definition)
+    Some(format!(
+        "with order: start-first, two instances write to its image's data directory {directory} at once, \
+         which corrupts a database; use stop-first"
+    ))
 }
 
 /// Reports a `compose run` without a command beside the running service: a second database on the same files.
@@ -99,6 +120,7 @@ fn find_data_directory(definition: &Definition) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use model::overview::FieldChange;
     use model::stacks::StackSettings;
     use serde_json::json;
 
@@ -155,6 +177,28 @@ mod tests {
             check_one_off(&plan, &crate::fixtures::snapshot(app(instances)), &options, &mut findings);
             assert_eq!(findings.losses.len(), losses);
         }
+    }
+
+    #[test]
+    fn replicas_of_a_database_do_not_share_its_data_directory() {
+        let losses = |port: u16, count: u32, options: &Options| {
+            let container =
+                json!({"docker": {"image": "db"}, "volumes": [{"containerPath": "/db", "mode": "RW"}]});
+            let mut stack = stack(json!([{"id": "/shop/db", "instances": count, "container": container}]));
+            let image = client::view(&json!({"volumes": ["/db"], "ports": [port]}));
+            stack.objects[0].definition.app_mut().unwrap().set_resolved_image("db", &image);
+
+            let scaling = FieldChange { field: "instances".to_owned(), old: json!(1), new: json!(count) };
+            let plan = Plan { stack, actions: vec![Action::Update(vec![scaling])], ..Plan::default() };
+            let mut findings = Findings::default();
+            check(&plan, options, &mut findings);
+            findings.losses.len()
+        };
+
+        assert_eq!(losses(5432, 2, &Options::default()), 1);
+        assert_eq!(losses(5432, 2, &accepting("overlap:/shop/db")), 0);
+        assert_eq!(losses(5432, 1, &Options::default()), 0);
+        assert_eq!(losses(80, 2, &Options::default()), 0);
     }
 
     #[test]
