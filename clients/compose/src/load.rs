@@ -272,7 +272,9 @@ impl Loader<'_> {
         let written = name_node.as_ref().and_then(Node::scalar).unwrap_or_default();
         let mut name = project_name(&written);
         // Compose drops the slash too, but here it looks like the path of a team's stack.
-        if let Some(node) = name_node.filter(|_| written.contains('/')) {
+        if let Some(node) = name_node
+            && written.contains('/')
+        {
             report.warn(node.at.problem(format!(
                 "name: the project is {}, since this key loses its slashes; for the stack {}, give -p or {PROJECT_NAME}",
                 quote(&name),
