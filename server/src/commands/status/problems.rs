@@ -291,20 +291,30 @@ fn of_storage(facts: &Facts) -> Vec<Problem> {
 
 /// Reports the agents that have joined the cluster but not registered with the master in time.
 fn unregistered_agents(facts: &Facts, now: u64) -> Vec<Problem> {
-    // `None` if any agent lacks an address: after a failover, the master has none for those that are not back yet.
-    let registered: Option<BTreeSet<IpAddr>> =
-        facts.agents.as_ref().and_then(|agents| agents.iter().map(address_of).collect());
+    let (Some(hosts), Some(agents)) = (&facts.hosts, &facts.agents) else { return Vec::new() };
+    // After a failover, the master has no address of the agents that are not back yet.
+    let Some(registered) = agents.iter().map(address_of).collect::<Option<BTreeSet<IpAddr>>>() else {
+        return Vec::new();
+    };
+
+    // After a restore, an agent that has moved may reach the master first. Removing its old address would revoke its key.
+    let joined: BTreeSet<IpAddr> = hosts.iter().map(|host| host.address).collect();
+    let mut active = agents.iter().filter(|agent| agent.state == "active").filter_map(address_of);
+    if active.any(|address| !joined.contains(&address)) {
+        return Vec::new();
+    }
+
     let is_missing = |host: &&HostInfo| {
         host.kind == HostKind::Agent
             && now.saturating_sub(host.joined) > REGISTRATION_TIMEOUT
-            && registered.as_ref().is_some_and(|registered| !registered.contains(&host.address))
+            && !registered.contains(&host.address)
     };
     let problem = |HostInfo { name, address, .. }: &HostInfo| {
         let cause = format!("it has joined from {address} but is not registered");
         let remedy = format!("see its log, or run `tepui agents remove {address}`");
         Problem::critical(ProblemKind::AgentDown, Subject::new("agent", name), cause, remedy)
     };
-    facts.hosts.iter().flatten().filter(is_missing).map(problem).collect()
+    hosts.iter().filter(is_missing).map(problem).collect()
 }
 
 /// The lack of a ready agent is critical only once a workload needs one.

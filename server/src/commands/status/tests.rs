@@ -235,6 +235,16 @@ fn agent_problems_fit_one_screen() {
 }
 
 #[test]
+fn the_old_address_of_a_moved_agent_is_not_reported_as_down() {
+    let mut facts = Facts { agents: Some(vec![agent(12)]), ..healthy(1) };
+    assert_attention(&facts, NOW, &[]);
+
+    // It was another host.
+    facts.hosts.as_mut().unwrap().push(host(12, HostKind::Agent));
+    assert_attention(&facts, NOW, &["h9: it has joined from 10.0.0.9 but is not registered"]);
+}
+
+#[test]
 fn lost_majority_advises_recovery_instead_of_removal() {
     let mut facts = Facts { hosts: None, agents: None, ..healthy(3) };
     stop(&mut facts, 1);

@@ -5,7 +5,6 @@ use std::time::Instant;
 
 use integration::{OrFail, eventually};
 use model::problems::Problem;
-use serde_json::Value;
 
 use super::Run;
 use super::clients::Route;
@@ -103,12 +102,11 @@ impl Run {
         }
     }
 
-    /// Until an agent that has moved since the backup reaches the cluster service, its old address counts as down.
+    /// The status names no missing hosts until each agent that has moved since the backup has reached the cluster service.
     fn wait_for_current_addresses(&self) {
         eventually("the cluster lists each agent at its current address", || {
-            let output = self.system.admin().try_run("tepui status --json");
-            let status: Value = serde_json::from_str(&output.stdout).ok()?;
-            let hosts = status["hosts"].as_array()?;
+            let listing = self.system.get_json("/cluster/hosts").ok()?;
+            let hosts = listing.as_array()?;
             let is_listed = |address: String| hosts.iter().any(|host| host["address"] == address);
             self.system.agents.iter().all(|agent| is_listed(agent.network.ip.to_string())).then_some(())
         });
