@@ -233,6 +233,8 @@ impl State {
         // The time orders two restores of the same backup.
         self.view.generation = now.max(self.view.generation + 1);
         self.view.encryption.restored_at = Some(now);
+        // Hosts may have moved or been replaced since. Each keeps the keys that it knows until their owners report.
+        self.view.encryption.peers.values_mut().for_each(|peer| peer.key = None);
         self.view.storage = Storage::Embedded { server: server.address };
         self.add_host(server, None, now);
     }

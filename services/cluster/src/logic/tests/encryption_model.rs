@@ -358,6 +358,29 @@ fn a_blocked_host_is_named_and_holds_up_only_itself() {
 }
 
 #[test]
+fn a_restore_keeps_the_tunnels_of_hosts_that_were_replaced_or_moved() {
+    let mut world = World::new();
+    world.switch(Switch::On);
+    world.pass(6);
+    world.happen("backup", 2);
+    world.join(2);
+    world.join(4);
+    world.pass(6);
+    let moved_key = world.hosts[&3].tunnel_key.clone();
+    world.remove(3);
+    world.hosts.get_mut(&4).unwrap().tunnel_key = moved_key;
+    world.pass(6);
+
+    world.restore();
+    for host in [2, 4, SERVER, 2, 4, SERVER] {
+        world.round(host);
+        assert!(world.has_tunnel([2, 4]), "after a round of {host}");
+    }
+    world.pass(2);
+    assert!(world.has_tunnel([SERVER, 2]) && world.has_tunnel([SERVER, 4]) && world.has_tunnel([2, 4]));
+}
+
+#[test]
 fn an_agent_can_neither_switch_nor_take_the_key_of_another() {
     let mut world = World::new();
     let committed_at = Stamp { generation: 1, version: 1 };
