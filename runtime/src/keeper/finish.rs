@@ -91,15 +91,14 @@ fn reap_all() {
     while let Ok(_) | Err(Errno::INTR) = wait(WaitOptions::empty()) {}
 }
 
-/// Writes the exit record into the reserved draft file, and renames that into place.
+/// Writes the exit record into the reserved draft file, and renames that into place. Nothing is flushed: the record has to
+/// outlast the caller, but not the host, and is usually on a tmpfs. A torn record reads as a missing one.
 fn write_record(directory: &Path, outcome: &ContainerOutcome) -> io::Result<()> {
     let bytes = serde_json::to_vec(outcome)?;
     let draft = draft(directory);
     let mut file = open_draft(&draft)?;
     file.write_all(&bytes)?;
     file.set_len(bytes.len() as u64)?;
-    file.sync_all()?;
-    // The directory needs no flush: after a power loss the container is gone as well.
     fs::rename(&draft, directory.join(ContainerDir::EXIT))
 }
 

@@ -147,7 +147,7 @@ fn task_exit_is_reported_despite_syscall_failures_in_the_keeper() {
     let faults = [
         ("openat,open", "ENOSPC", "1+"),
         ("write,pwrite64", "ENOSPC", "1+"),
-        ("fsync,fdatasync", "EIO", "1+"),
+        ("ftruncate", "EIO", "1+"),
         ("rename,renameat,renameat2", "EIO", "1+"),
         ("unlink,unlinkat,rmdir", "EIO", "1+"),
     ];
