@@ -80,7 +80,7 @@ impl Lab {
 
     /// The kinds of traffic whose marker crosses the wire of the backend's host in clear.
     pub fn readable_kinds(&self) -> Vec<&'static str> {
-        let capture = Capture::start(self);
+        let capture = Capture::start(&self.site, &self.backend);
         self.site.user.run(&self.requests(""));
         let text = capture.finish();
         KINDS.into_iter().filter(|kind| text.contains(&format!("marker-{kind}"))).collect()
@@ -97,30 +97,27 @@ impl Lab {
     }
 }
 
-/// The packets on the wire of the backend's host.
+/// The packets on the wire of a host.
 pub struct Capture<'a> {
-    lab: &'a Lab,
+    site: &'a Site,
+    host: &'a FreshHost,
     tcpdump: TestCommand,
 }
 
-impl Capture<'_> {
-    pub fn start(lab: &Lab) -> Capture<'_> {
-        let tcpdump = lab
-            .backend
+impl<'a> Capture<'a> {
+    pub fn start(site: &'a Site, host: &'a FreshHost) -> Capture<'a> {
+        let tcpdump = host
             .spawn("echo $$ >tcpdump.pid; exec tcpdump -Z root --immediate-mode -s 400 -B 16000 -lnAi eth0");
         eventually("tcpdump listens", || tcpdump.stderr().contains("listening on").then_some(()));
-        Capture { lab, tcpdump }
+        Capture { site, host, tcpdump }
     }
 
     pub fn finish(self) -> String {
         eventually("the capture has caught up", || {
-            self.lab
-                .site
-                .user
-                .run(&format!("bash -c 'echo last-packet >/dev/udp/{}/9'", self.lab.backend.network.ip));
+            self.site.user.run(&format!("bash -c 'echo last-packet >/dev/udp/{}/9'", self.host.network.ip));
             self.tcpdump.stdout().contains("last-packet").then_some(())
         });
-        self.lab.backend.run("kill $(cat tcpdump.pid)");
+        self.host.run("kill $(cat tcpdump.pid)");
         self.tcpdump.wait().stdout
     }
 }

@@ -166,7 +166,7 @@ fn encryption_survives_faults_and_a_restore_and_locks_nobody_out() {
 
     let [_router, home] = join_behind_nat(&lab);
     lab.backend.run(BLOCK_TUNNEL);
-    let capture = Capture::start(&lab);
+    let capture = Capture::start(&lab.site, &lab.backend);
     let leak = format!("bash -c 'echo marker >/dev/udp/{}/9'", lab.backend.network.ip);
     // Either mechanism holds alone.
     lab.server.try_run(&format!(
@@ -203,7 +203,7 @@ fn encryption_survives_faults_and_a_restore_and_locks_nobody_out() {
     lab.server = lab.site.restore();
     lab.server.start_wireguard();
     start_first_server(&mut lab.server, "tepui server");
-    let capture = Capture::start(&lab);
+    let capture = Capture::start(&lab.site, &lab.backend);
     lab.wait_for_traffic();
     assert!(!capture.finish().contains("marker"));
     lab.site
@@ -217,4 +217,41 @@ fn encryption_survives_faults_and_a_restore_and_locks_nobody_out() {
     lab.frontend.start(&agent_line(&lab.site, "tepui agent"));
     wait_until_clean(&lab.frontend);
     lab.wait_for_traffic();
+}
+
+#[test]
+#[ignore = "needs root"]
+fn encryption_survives_a_restore_while_a_host_is_down() {
+    let mut lab = Lab::start();
+    let mut spare = lab.site.host(4);
+    spare.start_wireguard();
+    spare.start(&agent_line(&lab.site, &lab.site.join_command("agent")));
+    lab.site.wait_until_healthy(Size { servers: 1, agents: 3 });
+    lab.site.user.run("tepui network encryption on");
+    lab.site.back_up();
+
+    spare.reboot();
+    kill_service(&lab.server);
+    lab.server.run("tepui uninstall");
+    wait_until_clean(&lab.server);
+    lab.server = lab.site.restore();
+    lab.server.start_wireguard();
+    start_first_server(&mut lab.server, "tepui server");
+    lab.wait_for_traffic();
+    assert_eq!(lab.readable_kinds(), NO_KINDS);
+
+    // The new server has never had the spare's key.
+    let capture = Capture::start(&lab.site, &spare);
+    for host in [&lab.server, &lab.backend] {
+        host.try_run(&format!("bash -c 'echo marker >/dev/udp/{}/9'", spare.network.ip));
+    }
+    assert!(!capture.finish().contains("marker"));
+    lab.site.wait_for("tepui status", |output| output.code == 1 && output.stdout.contains("h4"));
+
+    spare.start_wireguard();
+    spare.start(&agent_line(&lab.site, "tepui agent"));
+    lab.site.wait_until_healthy(Size { servers: 1, agents: 3 });
+    lab.site.wait_for("tepui network encryption 2>&1", |output| {
+        output.code == 0 && output.stdout == "encryption is on between 4 hosts\n"
+    });
 }
