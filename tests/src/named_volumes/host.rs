@@ -162,6 +162,12 @@ impl Host {
         Some(path)
     }
 
+    /// Removes a volume's directory by hand, so that no deletion is reported.
+    pub fn remove_directory(&mut self, path: &str) {
+        self.volumes.remove(path);
+        self.report();
+    }
+
     /// Adds a copy, as a restore or a move does.
     pub fn install(&mut self, path: &str, id: &str, lines: u64) {
         self.volumes.insert(path.to_owned(), Directory { id: id.to_owned(), lines, ..Directory::default() });

@@ -8,6 +8,7 @@
 mod clock_jumps;
 mod host;
 mod lines;
+mod mount_points;
 mod operations;
 mod protection;
 mod replacements;

@@ -156,7 +156,10 @@ impl Reporter<'_> {
             }
 
             // An unused copy that only stood in for the reported one, such as the empty mount point of a detached disk.
-            let was_stand_in = record_index.is_some() && copy.workloads.is_empty() && !copy.is_lost();
+            // It may have vanished before that returned. But for an older lost copy, the reported one is the stand-in.
+            let is_newer = reported_number.is_some_and(|number| copy.number > number);
+            let was_stand_in =
+                record_index.is_some() && copy.workloads.is_empty() && (is_newer || !copy.is_lost());
             if copy.state != Presence::Creating {
                 copy.state = Presence::Missing;
                 copy.containers = 0;
