@@ -134,8 +134,12 @@ impl State {
         framework.terminating = true;
         let runs = framework.executors.values().map(|executor| executor.run.clone()).collect::<Vec<_>>();
         for key in stream_keys {
-            if self.task(&key).is_none_or(|t| t.stage == Stage::Ended) {
-                self.streams.remove(&key);
+            if self.task(&key).is_some_and(|t| t.stage != Stage::Ended) {
+                continue;
+            }
+            // The task's container waits for the write of its last update, whose result no stream awaits any more.
+            if self.streams.remove(&key).is_some_and(|stream| stream.is_unsaved()) {
+                self.destroy_ended(&key);
             }
         }
 

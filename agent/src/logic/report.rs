@@ -127,8 +127,8 @@ impl State {
         self.queue_update(key, None, Arc::new(status));
     }
 
-    /// The termination of a task is on disk, so the remains of its container can be removed.
-    pub(super) fn end_checkpointed(&mut self, key: &TaskKey) {
+    /// Removes the remains of a terminated task's container, once its last update is on disk or dropped.
+    pub(super) fn destroy_ended(&mut self, key: &TaskKey) {
         let ended = self.task(key).filter(|t| t.stage == Stage::Ended);
         let container = ended.and_then(|task| task.container.clone());
         let container = container.filter(|container| self.containers.contains_key(container));

@@ -140,7 +140,7 @@ impl State {
         let is_terminal = state_of(status).is_terminal();
         self.confirm_update(key, status);
         if is_terminal {
-            self.end_checkpointed(key);
+            self.destroy_ended(key);
         }
         self.send_head(key);
         if is_terminal && let Some(run) = self.task(key).map(|task| task.run.clone()) {

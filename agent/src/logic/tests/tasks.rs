@@ -401,6 +401,21 @@ fn framework_shutdown_kills_its_tasks_and_drops_new_ones() {
     assert!(!world.framework_is_live("F"));
 }
 
+#[test]
+fn framework_shutdown_destroys_a_container_whose_end_is_being_written() {
+    let mut world = World::running(true);
+    world.disk = false;
+    world.exited(TERMINATED);
+    assert_eq!(world.containers.len(), 1);
+
+    world.receive(link::ShutdownFramework { framework_id: "F".to_owned() });
+    while !world.writes.is_empty() {
+        world.saved(Ok(()));
+    }
+    assert_eq!(world.log().matches("destroy t").count(), 1, "{}", world.log());
+    assert!(!world.framework_is_live("F"));
+}
+
 /// A reregistration leaves out the tasks of a framework that is shutting down, and their updates are not sent.
 #[test]
 fn no_updates_are_sent_after_framework_shutdown() {
