@@ -137,7 +137,7 @@ impl State {
             if self.task(&key).is_some_and(|t| t.stage != Stage::Ended) {
                 continue;
             }
-            // The task's container waits for the write of its last update, whose result no stream awaits any more.
+            // A container is destroyed once its task's last update is saved. A dropped stream never gets that far.
             if self.streams.remove(&key).is_some_and(|stream| stream.is_unsaved()) {
                 self.destroy_ended(&key);
             }

@@ -156,7 +156,7 @@ impl Reporter<'_> {
             }
 
             // An unused copy that only stood in for the reported one, such as the empty mount point of a detached disk.
-            // It may have vanished before that returned. But for an older lost copy, the reported one is the stand-in.
+            // A lost copy counts only if it is newer than the reported one: an older one may be the detached disk itself.
             let is_newer = reported_number.is_some_and(|number| copy.number > number);
             let was_stand_in =
                 record_index.is_some() && copy.workloads.is_empty() && (is_newer || !copy.is_lost());
